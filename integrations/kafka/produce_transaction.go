@@ -9,7 +9,6 @@ import (
 
 	"github.com/btrlog/btrlog/integrations/kafka/internal/partition"
 	"github.com/btrlog/btrlog/integrations/kafka/internal/txn"
-	"github.com/btrlog/btrlog/internal/planted"
 )
 
 var errTwoProducers = fmt.Errorf("%w A request has the transaction of only one producer", kerr.InvalidRecord)
@@ -52,9 +51,6 @@ func (p *production) enlistAll(ctx context.Context, checked []producePart) []pro
 	for _, part := range checked {
 		switch {
 		case !part.batch.InTransaction() || part.ticket.Serial != 0:
-		case err == kerr.NotEnoughReplicas && planted.Has(planted.RefusalPassesForSuccess):
-			part.out.BaseOffset = 0
-			continue
 		case err != nil:
 			p.refuse(part.out, part.sequence, err)
 			continue

@@ -8,7 +8,6 @@ import (
 	"slices"
 	"time"
 
-	"github.com/btrlog/btrlog/internal/planted"
 	"github.com/btrlog/btrlog/internal/protocol"
 )
 
@@ -136,7 +135,7 @@ func (d *Destruction) Decide(r *LogRecord) error {
 	if err := d.identify(r); err != nil {
 		return err
 	}
-	if d.Reason != nil && !planted.Has(planted.GateIgnoresReason) {
+	if d.Reason != nil {
 		if err := d.Reason(r); err != nil {
 			return err
 		}
@@ -158,17 +157,13 @@ func (d *Destruction) identify(r *LogRecord) error {
 		missing := w.err(ErrNotFound, nil)
 		missing.tombstone = r != nil && r.ID == d.ID
 		return missing
-	case r.ID != d.ID && !planted.Has(planted.GateIgnoresID):
+	case r.ID != d.ID:
 		return w.err(ErrNotFound, fmt.Errorf("%w, which has the id %v and not %v", ErrReplaced, r.ID, d.ID))
 	}
 	return nil
 }
 
 func (d *Destruction) checkRoleAndMark(r *LogRecord) error {
-	if planted.Has(planted.GateIgnoresRole) && r.Role.Kind != Writable ||
-		planted.Has(planted.GateIgnoresMark) && r.Mark.Kind != "" {
-		return nil
-	}
 	switch d.Act {
 	case Trim:
 		return r.AdmitTrim(d.Kind)
@@ -197,7 +192,7 @@ func (d *Destruction) checkRoleAndMark(r *LogRecord) error {
 }
 
 func (d *Destruction) checkHolds(r *LogRecord) error {
-	if d.Act == AcceptLoss || d.Act == Replace || d.Despite&CheckHolds != 0 || planted.Has(planted.GateIgnoresHolds) {
+	if d.Act == AcceptLoss || d.Act == Replace || d.Despite&CheckHolds != 0 {
 		return nil
 	}
 	stopping := slices.DeleteFunc(slices.Clone(r.Holds), func(h Hold) bool {

@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 
-	"github.com/btrlog/btrlog/internal/planted"
 	"github.com/btrlog/btrlog/objstore"
 )
 
@@ -27,7 +26,7 @@ func Unusable(err error) bool {
 // ForScans returns a view of the Catalog whose reads fail with ErrUnreadable where that applies.
 func (c *Catalog) ForScans() *Catalog {
 	view := *c
-	view.scans = !planted.Has(planted.DenialStopsScans)
+	view.scans = true
 	return &view
 }
 

@@ -9,7 +9,6 @@ import (
 
 	"github.com/btrlog/btrlog/internal/client/failure"
 	"github.com/btrlog/btrlog/internal/meta"
-	"github.com/btrlog/btrlog/internal/planted"
 	"github.com/btrlog/btrlog/internal/protocol"
 )
 
@@ -53,7 +52,7 @@ func (c *Client) Delete(ctx context.Context, request Deletion) error {
 	if err != nil {
 		return err
 	}
-	if !canFenceGently(&log.Record) || planted.Has(planted.DeletionEndsWriter) {
+	if !canFenceGently(&log.Record) {
 		return d.lastAttempt(ctx, &log)
 	}
 

@@ -1,9 +1,9 @@
 package takeover
 
 import (
-	"os"
-	"strings"
 	"testing"
+
+	"github.com/btrlog/btrlog/lab/rig/overlay"
 )
 
 // plantedFault is a bug in the real code that the simulator's short tests must notice. The stage
@@ -32,13 +32,13 @@ var plantedFaults = []plantedFault{
 	{"discard-from-any-owner", "discard.go", "p = p.following(rec.Owner())", ""},
 }
 
-func (f plantedFault) plant(t *testing.T) string {
+func (f plantedFault) plant(t *testing.T) overlay.Overlay {
 	t.Helper()
-	source, err := os.ReadFile(f.file)
-	if n := strings.Count(string(source), f.right); err != nil || n != 1 {
-		t.Fatalf("%s: %s has %q %d times (%v); move the fault with the code", f.name, f.file, f.right, n, err)
+	changes := overlay.Overlay{}
+	if err := changes.Replace(f.file, f.right, f.wrong); err != nil {
+		t.Fatalf("%s: %v", f.name, err)
 	}
-	return strings.Replace(string(source), f.right, f.wrong, 1)
+	return changes
 }
 
 func TestPlantedFaultsFitTheCode(t *testing.T) {

@@ -15,7 +15,7 @@ var forAdapterCommands = []string{"internal/cli", "internal/auth", "internal/net
 
 // forOneAdapter lists what only one adapter may import.
 var forOneAdapter = map[string][]string{
-	"integrations/kafka": {"internal/auth", "internal/meta", "internal/planted", "internal/protocol"},
+	"integrations/kafka": {"internal/auth", "internal/meta", "internal/protocol"},
 	// The driver serves each volume with a mount.
 	"integrations/csi": {"integrations/mount"},
 }

@@ -28,7 +28,7 @@ const lightClient = "the client must stay light for the databases that embed it:
 func belowClient() []string {
 	return []string{"internal/client/failure", "internal/client/encrypt", "internal/protocol", "internal/network",
 		"internal/meta", "internal/meta/placement", "internal/archive", "internal/base", "internal/auth", "metrics",
-		"internal/auth/audit", "internal/planted", "objstore", "internal/base/retry", "internal/takeover",
+		"internal/auth/audit", "objstore", "internal/base/retry", "internal/takeover",
 		"internal/client/cache"}
 }
 
@@ -53,7 +53,7 @@ var Table = []Row{
 		Why: "an open reaches a live writer only through takeover.Live"},
 	{Dir: "internal/takeover", Std: []string{"net", "os", "math/rand"},
 		May: []string{"internal/protocol", "internal/meta", "internal/meta/placement", "internal/archive",
-			"internal/client/failure", "internal/base/timelimit", "internal/planted"},
+			"internal/client/failure", "internal/base/timelimit"},
 		Why: "the client and the simulator both run it; sockets, goroutines and clocks belong in its Host"},
 	{Dir: "internal/client/read", May: append(belowClient(), "internal/client/conn", "internal/meta/pairs"),
 		Why: "a reader reaches a writer only through read.Cache and read.Owner"},
@@ -109,6 +109,10 @@ var Table = []Row{
 		May: []string{".", "own/owntest", "objstore", "internal/base", "internal/testkit", "lab/rig"},
 		Why: "it runs the tools on the programs of any module, and knows none of those"},
 	{Dir: "internal/testkit/oldlevel", May: []string{"objstore"}, Why: "it writes a record as an earlier release did"},
+	{Dir: "lab/rig/overlay", Tests: true, Why: "it changes the text of any package"},
+	{Dir: "lab/rig/planted", Tests: true,
+		May: []string{"lab/rig/overlay", "internal/testkit/build", "internal/base/slowlock"},
+		Why: "its overlay makes any layer of the product import it"},
 	{Dir: "lab/rig/firewall", Tests: true, Why: "it silences the connections of any program"},
 	{Dir: "internal/testkit/build", Tests: true, Why: "it compiles the command, and knows nothing else of it"},
 	{Dir: "lab/rig/process", Tests: true,
@@ -178,7 +182,6 @@ var Table = []Row{
 	{Dir: "internal/network/hostnet", Tests: true, Why: "every layer that opens a socket uses it"},
 	{Dir: "internal/testkit/memnet", Tests: true, May: []string{"internal/network/hostnet"},
 		Why: "it carries any bytes between any hosts"},
-	{Dir: "internal/planted", May: []string{"internal/protocol"}, Why: "any layer may have a planted fault"},
 	{Dir: "internal/base/btrfs", Tests: true, Std: []string{"net"}, Why: "it protects files of any content"},
 	{Dir: "internal/base/slowlock", Tests: true, Std: []string{"net", "os"}, Why: "it is a lock for any layer"},
 	{Dir: "internal/archive",
@@ -201,7 +204,7 @@ var Table = []Row{
 	{Dir: "internal/meta",
 		May: []string{"internal/protocol", "internal/base/release", "internal/auth", "internal/base/inorder",
 			"internal/base/timelimit", "internal/meta/placement", "internal/auth/audit",
-			"internal/planted", "internal/base/retry", "objstore"},
+			"internal/base/retry", "objstore"},
 		Why: "metadata is records in an object store and nothing else"},
 	{Dir: "internal/meta/pairs", May: []string{"internal/protocol", "internal/meta", "internal/auth"},
 		Std: []string{"net", "os"},
@@ -213,7 +216,7 @@ var Table = []Row{
 	{
 		Dir: "internal/archive/collect",
 		May: []string{"internal/protocol", "internal/archive", "internal/meta", "internal/base/timelimit",
-			"internal/base/inorder", "internal/archive/folders", "internal/planted"},
+			"internal/base/inorder", "internal/archive/folders"},
 		Std: []string{"net", "os"},
 		Why: "it decides by records and objects alone, so that the simulator runs it on its own clock",
 	},

@@ -21,7 +21,7 @@ func in(dir, args string) goTest { return goTest{dir: dir, args: strings.Fields(
 
 // world runs the saved scripts, and the seeds and sweeps that have some features.
 func world(features string) goTest {
-	return in("cmd/btrlog", "-tags btrlog_portable,btrlog_synctest,btrlog_mutants ./internal/world "+
+	return in("cmd/btrlog", "-tags btrlog_portable,btrlog_synctest ./internal/world "+
 		"-run ^Test(Seeds|Scripts|Sweeps)$ -shrink=false -with "+features)
 }
 

@@ -151,7 +151,7 @@ func isLogical(e ast.Expr) bool {
 
 // isPlanted reports whether an expression asks for a fault that only tests can switch on.
 func (f *finder) isPlanted(e ast.Expr) bool {
-	return strings.Contains(f.text(e), "planted.") || strings.Contains(f.text(e), "Mutated(")
+	return strings.Contains(f.text(e), "Mutated(")
 }
 
 func (f *finder) text(e ast.Expr) string {

@@ -14,7 +14,7 @@ func Keeps(lsn, held int, err error) bool {
 	if err != nil {
 		return true
 	}
-	if planted.Is(planted.Fault) {
+	if protocol.Mutated(rules.Fault) {
 		return lsn > 7
 	}
 	return held > 0 && lsn+1 >= held

@@ -5,7 +5,7 @@ import (
 	"os"
 	"testing"
 
-	"github.com/btrlog/btrlog/internal/testkit/cluster"
+	"github.com/btrlog/btrlog/lab/rig/planted"
 )
 
-func TestMain(m *testing.M) { os.Exit(cluster.SimulatedMain(m)) }
+func TestMain(m *testing.M) { os.Exit(planted.SimulatedMain(m)) }

@@ -7,7 +7,6 @@ import (
 
 	"github.com/btrlog/btrlog/internal/archive"
 	"github.com/btrlog/btrlog/internal/meta"
-	"github.com/btrlog/btrlog/internal/planted"
 	"github.com/btrlog/btrlog/internal/protocol"
 )
 
@@ -203,12 +202,6 @@ func (v *visit) collectTrimmed(ctx context.Context) error {
 func (c *Collector) deleteBelow(
 	ctx context.Context, id protocol.LogID, below protocol.LSN, old time.Time,
 ) (later bool, err error) {
-	if planted.Has(planted.CollectorTakesTooMuch) {
-		below = all
-	}
-	if planted.Has(planted.CollectorKeepsDeleted) {
-		return false, nil
-	}
 	deleted, later, err := c.cfg.Archive.Trim(ctx, id, below, old)
 	c.deleted.Add(uint64(deleted))
 	return later, err

@@ -7,7 +7,6 @@ import (
 	"github.com/btrlog/btrlog/internal/base/retry"
 	"github.com/btrlog/btrlog/internal/client/conn"
 	"github.com/btrlog/btrlog/internal/client/failure"
-	"github.com/btrlog/btrlog/internal/planted"
 	"github.com/btrlog/btrlog/internal/protocol"
 )
 
@@ -27,7 +26,7 @@ func (w *Writer) Confirm(ctx context.Context) error {
 		}
 
 		poll := w.promisePoll() // the log may have moved since the last round
-		if planted.Has(planted.ConfirmAsksNobody) || poll.stillPromised(ctx) {
+		if poll.stillPromised(ctx) {
 			return nil
 		}
 		w.Heartbeat() // its replies tell a writer that it was fenced, or that its log has moved

@@ -8,15 +8,15 @@ import (
 	"path/filepath"
 )
 
-// RunTestsWith builds the tests of the working directory again with some tags, runs them with this
-// process's arguments, and returns their exit code. A TestMain calls it so that a plain 'go test'
-// works.
-func RunTestsWith(tags string) (code int) {
+// RunTestsWith builds the tests of the working directory again with some tags and further flags,
+// runs them with this process's arguments, and returns their exit code. A TestMain calls it so that
+// a plain 'go test' works.
+func RunTestsWith(tags string, flags ...string) (code int) {
 	dir, err := os.MkdirTemp("", "btrlog-tests-")
 	if err == nil {
 		defer func() { _ = os.RemoveAll(dir) }() // the result matters more
 		tests := filepath.Join(dir, "tagged.test")
-		err = runAttached("go", "test", "-c", "-vet=off", "-tags", tags, "-o", tests)
+		err = runAttached("go", append([]string{"test", "-c", "-vet=off", "-tags", tags, "-o", tests}, flags...)...)
 		if err == nil {
 			err = runAttached(tests, os.Args[1:]...)
 		}

@@ -4,14 +4,11 @@ import (
 	"context"
 	"net"
 	"net/netip"
-	"runtime/debug"
-	"slices"
 	"testing"
 	"time"
 
 	"github.com/btrlog/btrlog/internal/base/slowlock"
 	"github.com/btrlog/btrlog/internal/network/hostnet"
-	"github.com/btrlog/btrlog/internal/testkit/build"
 	"github.com/btrlog/btrlog/internal/testkit/memnet"
 	"github.com/btrlog/btrlog/internal/testkit/testport"
 )
@@ -21,20 +18,8 @@ import (
 
 const clientAddress = "127.0.1.1:0"
 
-// SimulatedMain is the TestMain of a package whose tests all call [Simulate]. It returns the exit
-// code.
-func SimulatedMain(m *testing.M) int {
-	// The race detector is there for the real threads and sockets, so it keeps the real clock.
-	info, _ := debug.ReadBuildInfo()
-	racing := info != nil && slices.Contains(info.Settings, debug.BuildSetting{Key: "-race", Value: "true"})
-	if slowlock.LetsTimePass || racing {
-		return m.Run()
-	}
-	return build.RunTestsWith(build.Simulated)
-}
-
 // Simulate runs a test whose clusters have a simulated clock and a network in memory. The test must
-// not call Parallel or Run.
+// not call Parallel or Run, and the TestMain of its package must call planted.SimulatedMain.
 func Simulate(t *testing.T, test func(*testing.T)) {
 	t.Helper()
 	if !slowlock.LetsTimePass {

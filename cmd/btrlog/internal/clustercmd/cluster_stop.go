@@ -23,7 +23,6 @@ import (
 	"github.com/btrlog/btrlog/internal/cluster/survey"
 	"github.com/btrlog/btrlog/internal/node"
 	"github.com/btrlog/btrlog/internal/node/report"
-	"github.com/btrlog/btrlog/internal/planted"
 )
 
 const okToStopLong = `Check whether the named nodes may be stopped together. The exit code is 0 if they may, and
@@ -178,9 +177,6 @@ func (k *stopChecker) check(ctx context.Context, names []string, archive bool) (
 		return slices.Contains(k.ignore, h.Log)
 	})
 	v.Below = slices.DeleteFunc(v.Below, func(log string) bool { return slices.Contains(k.ignore, log) })
-	if planted.Has(planted.EveryStopIsOK) {
-		v.Blocking = nil
-	}
 	v.OK = len(v.Blocking) == 0
 	return v, nil
 }

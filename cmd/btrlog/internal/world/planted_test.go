@@ -7,42 +7,49 @@ import (
 	"testing"
 
 	"github.com/btrlog/btrlog/cmd/btrlog/internal/world"
-	"github.com/btrlog/btrlog/internal/planted"
 	"github.com/btrlog/btrlog/internal/testkit/violation"
+	"github.com/btrlog/btrlog/lab/rig/planted"
 )
 
-func TestEachPlantedFaultIsCaught(t *testing.T) {
-	for fault, oracle := range map[planted.Fault]world.Oracle{
-		planted.GateIgnoresID:         world.Durability,
-		planted.GateIgnoresReason:     world.Durability,
-		planted.GateIgnoresRole:       world.Durability,
-		planted.GateIgnoresMark:       world.Durability,
-		planted.GateIgnoresHolds:      world.Durability,
-		planted.CollectorTakesTooMuch: world.Durability,
-		planted.DeletionEndsWriter:    world.Refusal,
-		planted.EveryStopIsOK:         world.Truth,
-		planted.CollectorKeepsDeleted: world.Recovery,
-		planted.ConfirmAsksNobody:     world.OneWriter,
-		planted.DenialStopsScans:      world.Isolation,
+var allFaults = slices.Concat(planted.InTheLog, planted.InThePrograms)
 
-		planted.EndKeepsEpoch:           world.Durability,
-		planted.TimeoutKeepsEpoch:       world.Durability,
-		planted.RolloverForgetsProducer: world.Truth,
-		planted.LateBatchBegins:         world.Recovery,
-		planted.PartsStayInMemory:       world.Recovery,
-		planted.DoubtPassesForAbort:     world.Durability,
-		planted.RefusalPassesForSuccess: world.Durability,
-		planted.SuccessorFinishesNone:   world.Recovery,
-		planted.ReplaySkipsMarkers:      world.Recovery,
-		planted.StableOffsetIsInclusive: world.Durability,
-		planted.ShortReplyLosesAborts:   world.Durability,
-		planted.OldAbortsAreForgotten:   world.Durability,
-		planted.CompactionKeepsAborted:  world.Durability,
-		planted.DecisionOvertakes:       world.Durability,
-		planted.TornCommitStays:         world.Durability,
-	} {
-		t.Run(string(fault), func(t *testing.T) {
-			script, result := catch(t, fault, readScript(t, "testdata/planted/"+string(fault)+".txt"))
+func TestEachPlantedFaultIsCaught(t *testing.T) {
+	oracles := map[string]world.Oracle{
+		"gate-ignores-id":          world.Durability,
+		"gate-ignores-reason":      world.Durability,
+		"gate-ignores-role":        world.Durability,
+		"gate-ignores-mark":        world.Durability,
+		"gate-ignores-holds":       world.Durability,
+		"collector-takes-too-much": world.Durability,
+		"deletion-ends-writer":     world.Refusal,
+		"every-stop-is-ok":         world.Truth,
+		"collector-keeps-deleted":  world.Recovery,
+		"confirm-asks-nobody":      world.OneWriter,
+		"denial-stops-scans":       world.Isolation,
+
+		"end-keeps-epoch":            world.Durability,
+		"timeout-keeps-epoch":        world.Durability,
+		"rollover-forgets-producer":  world.Truth,
+		"late-batch-begins":          world.Recovery,
+		"parts-stay-in-memory":       world.Recovery,
+		"doubt-passes-for-abort":     world.Durability,
+		"refusal-passes-for-success": world.Durability,
+		"successor-finishes-none":    world.Recovery,
+		"replay-skips-markers":       world.Recovery,
+		"stable-offset-is-inclusive": world.Durability,
+		"short-reply-loses-aborts":   world.Durability,
+		"old-aborts-are-forgotten":   world.Durability,
+		"compaction-keeps-aborted":   world.Durability,
+		"decision-overtakes":         world.Durability,
+		"torn-commit-stays":          world.Durability,
+	}
+	if len(oracles) != len(allFaults) {
+		t.Errorf("%d faults are planted, but %d have an oracle", len(allFaults), len(oracles))
+	}
+	for _, fault := range allFaults {
+		t.Run(fault.Name, func(t *testing.T) {
+			oracle := oracles[fault.Name]
+			script, result := catch(t, fault.Name, readScript(t, "testdata/planted/"+fault.Name+".txt"))
 			if result.Failure == nil || result.Failure.Oracle != oracle {
 				t.Fatalf("the oracle %q should object, and not %v:\n%s", oracle, result.Failure, result.Trace)
 			}
@@ -56,10 +63,10 @@ func TestEachPlantedFaultIsCaught(t *testing.T) {
 
 // catch runs a script with a fault. With "pause N", it tries one moment after the other, so that
 // the script outlives a change in its command's requests.
-func catch(t *testing.T, fault planted.Fault, pattern world.Script) (script world.Script, result world.Result) {
+func catch(t *testing.T, fault string, pattern world.Script) (script world.Script, result world.Result) {
 	const lastMoment = 60
-	planted.Plant(fault)
-	defer planted.Plant("")
+	remove := planted.Plant(t, fault)
+	defer remove()
 	for moment := 2; moment <= lastMoment; moment += 2 {
 		script = world.Parse(strings.Replace(pattern.String(), "pause N", fmt.Sprint("pause ", moment), 1))
 		result = world.Run(t, script)
@@ -71,8 +78,7 @@ func catch(t *testing.T, fault planted.Fault, pattern world.Script) (script worl
 }
 
 func TestAFailureShrinksToItsCause(t *testing.T) {
-	planted.Plant(planted.ConfirmAsksNobody)
-	defer planted.Plant("")
+	t.Cleanup(planted.Plant(t, "confirm-asks-nobody"))
 	script := world.Parse(`
 		world --nodes=4
 		btrlog log create a --segment=64KiB --store=world://east

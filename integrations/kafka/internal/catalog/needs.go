@@ -7,7 +7,6 @@ import (
 	"strings"
 
 	"github.com/btrlog/btrlog"
-	"github.com/btrlog/btrlog/internal/planted"
 	"github.com/btrlog/btrlog/own"
 )
 
@@ -61,7 +60,7 @@ func mayBeOurs(log btrlog.LogInfo) bool { return log.Mark.Kind == Kind || log.Ma
 func isNoGroupLog(log btrlog.LogInfo) bool { return mayBeOurs(log) && !groupLog.MatchString(log.Name) }
 
 func isPartitionLog(log btrlog.LogInfo) bool {
-	return mayBeOurs(log) && partitionSuffix.MatchString(log.Name) && !planted.Has(planted.DecisionOvertakes)
+	return mayBeOurs(log) && partitionSuffix.MatchString(log.Name)
 }
 
 func isNoTable(log btrlog.LogInfo) bool {

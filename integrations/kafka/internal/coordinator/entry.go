@@ -7,7 +7,6 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 
 	"github.com/btrlog/btrlog/integrations/kafka/internal/txn"
-	"github.com/btrlog/btrlog/internal/planted"
 )
 
 // phase is how far a producer's latest transaction has come.
@@ -105,9 +104,6 @@ func (e *Entry) raise(why cause, newID func() int64) error {
 	e.Producer.Epoch++
 	if e.Producer.Epoch < math.MaxInt16 {
 		return nil
-	}
-	if planted.Has(planted.RolloverForgetsProducer) {
-		e.Cause = byRival
 	}
 	return e.renumber(newID)
 }

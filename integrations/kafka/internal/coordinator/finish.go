@@ -11,7 +11,6 @@ import (
 	"github.com/btrlog/btrlog"
 	"github.com/btrlog/btrlog/integrations/kafka/internal/txn"
 	"github.com/btrlog/btrlog/internal/base/retry"
-	"github.com/btrlog/btrlog/internal/planted"
 )
 
 const (
@@ -58,7 +57,7 @@ func (c *Coordinator) endDue() error {
 	now := time.Now()
 	for name, e := range c.journal.active {
 		switch {
-		case e.Phase == decided && !planted.Has(planted.SuccessorFinishesNone):
+		case e.Phase == decided:
 			c.beginFinish(name)
 		case e.isOverdue(now):
 			c.host.Warn("aborting a transaction", fmt.Errorf("%s has exceeded its timeout of %d ms", name, e.Timeout))

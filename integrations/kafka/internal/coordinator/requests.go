@@ -3,7 +3,6 @@ package coordinator
 import (
 	"cmp"
 	"context"
-	"errors"
 	"fmt"
 	"maps"
 	"slices"
@@ -13,7 +12,6 @@ import (
 
 	"github.com/btrlog/btrlog"
 	"github.com/btrlog/btrlog/integrations/kafka/internal/txn"
-	"github.com/btrlog/btrlog/internal/planted"
 )
 
 // maxPlaces keeps a decision within one record.
@@ -67,10 +65,8 @@ func (c *Coordinator) Init(ctx context.Context, s Start) (p txn.Producer, _ erro
 // commit the rest of the transaction. The caller has the turn.
 func (c *Coordinator) abort(name string, e Entry, why cause) error {
 	e.decide()
-	if !planted.Has(planted.TimeoutKeepsEpoch) {
-		if err := e.fence(why, c.host.ProducerID); err != nil {
-			return err
-		}
+	if err := e.fence(why, c.host.ProducerID); err != nil {
+		return err
 	}
 	return c.store(name, e)
 }
@@ -104,7 +100,7 @@ func (c *Coordinator) Enlist(ctx context.Context, in txn.Enlistment) (serial int
 		}
 		added := missing(e.Places, in.Places)
 		switch {
-		case len(added) > 0 && in.VerifyOnly && !planted.Has(planted.LateBatchBegins):
+		case len(added) > 0 && in.VerifyOnly:
 			return kerr.TransactionAbortable
 		case len(e.Places)+len(added) > maxPlaces:
 			return errManyPlaces
@@ -116,10 +112,6 @@ func (c *Coordinator) Enlist(ctx context.Context, in txn.Enlistment) (serial int
 		}
 		serial = e.Decision.Serial
 		e.Places = slices.Concat(e.Places, added)
-		if planted.Has(planted.PartsStayInMemory) && len(e.Places) > len(added) {
-			c.journal.apply(in.Name, &e)
-			return nil
-		}
 		return c.store(in.Name, e)
 	})
 	return serial, err
@@ -179,7 +171,7 @@ func (c *Coordinator) End(ctx context.Context, in Ending) (next txn.Producer, _ 
 		if in.Commit {
 			e.addCommit(c.journal.nextNumber(), votes)
 		}
-		if in.Raises && !planted.Has(planted.EndKeepsEpoch) {
+		if in.Raises {
 			if err := e.fence(byEnd, c.host.ProducerID); err != nil {
 				return err
 			}
@@ -188,9 +180,6 @@ func (c *Coordinator) End(ctx context.Context, in Ending) (next txn.Producer, _ 
 		return c.store(in.Name, e)
 	})
 
-	if planted.Has(planted.DoubtPassesForAbort) && errors.Is(err, context.DeadlineExceeded) {
-		return next, kerr.InvalidTxnState
-	}
 	if err == nil {
 		c.awaitMarkers(ctx, in.Name) // the outcome stands either way, but consumers then see it at once
 	}

@@ -6,7 +6,6 @@ import (
 	"slices"
 
 	"github.com/btrlog/btrlog/integrations/kafka/internal/txn"
-	"github.com/btrlog/btrlog/internal/planted"
 )
 
 // evidence is what is left of the transactions after a loss.
@@ -181,10 +180,6 @@ type finding struct {
 // isRevocable reports whether all parts of the commit can be taken back. Taking back only some
 // would tear a commit that may be whole.
 func (f finding) isRevocable() bool {
-	if planted.Has(planted.TornCommitStays) {
-		return false
-	}
-
 	// Records that were compacted or deleted look like lost ones, but consumers may have read them.
 	mayHaveHiddenPart := !f.isWhole && f.mayBeFolded
 	return !f.isFixed && !mayHaveHiddenPart

@@ -16,7 +16,6 @@ import (
 	"github.com/btrlog/btrlog/integrations/kafka/internal/batch"
 	"github.com/btrlog/btrlog/integrations/kafka/internal/table"
 	"github.com/btrlog/btrlog/integrations/kafka/internal/txn"
-	"github.com/btrlog/btrlog/internal/planted"
 )
 
 // The records of an aborted transaction stay in the log, and each reply tells its consumer which to
@@ -80,9 +79,7 @@ func (p *Partition) turnPage() {
 		return
 	}
 
-	if !planted.Has(planted.OldAbortsAreForgotten) {
-		t.Pages = append(t.Pages, next)
-	}
+	t.Pages = append(t.Pages, next)
 	t.Aborted = slices.Concat(revoked, t.Aborted[p.savedAborts:])
 	p.savedAborts = 0
 }
@@ -228,9 +225,7 @@ func (p *Partition) ReadCommitted(
 		return nil, nil, err
 	}
 	for _, a := range aborts {
-		if a.End <= end || !planted.Has(planted.ShortReplyLosesAborts) {
-			list = append(list, Aborts{{ProducerID: a.Producer, FirstOffset: a.First}}...)
-		}
+		list = append(list, Aborts{{ProducerID: a.Producer, FirstOffset: a.First}}...)
 	}
 	return closeAborts(out, aborts), list, nil
 }

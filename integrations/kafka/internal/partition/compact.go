@@ -8,7 +8,6 @@ import (
 	"time"
 
 	"github.com/btrlog/btrlog/integrations/kafka/internal/batch"
-	"github.com/btrlog/btrlog/internal/planted"
 )
 
 // A compaction takes dirty batches, which are those of the closed segments that are still in the
@@ -100,9 +99,7 @@ func (p *Partition) compact(ctx context.Context, policy Policy, now int64) error
 	if err != nil {
 		return err
 	}
-	if !planted.Has(planted.CompactionKeepsAborted) {
-		c.aborts = indexOf(aborts)
-	}
+	c.aborts = indexOf(aborts)
 	if err := p.findLatest(ctx, c, upTo, policy.MinLag, now); err != nil {
 		return err
 	}

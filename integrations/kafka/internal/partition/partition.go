@@ -24,7 +24,6 @@ import (
 	"github.com/btrlog/btrlog"
 	"github.com/btrlog/btrlog/integrations/kafka/internal/batch"
 	"github.com/btrlog/btrlog/integrations/kafka/internal/table"
-	"github.com/btrlog/btrlog/internal/planted"
 	"github.com/btrlog/btrlog/own"
 )
 
@@ -238,8 +237,7 @@ func (p *Partition) note(b batch.Batch, t tail, lsn btrlog.LSN, written int64) {
 	defer p.mu.Unlock()
 	p.unsaved += len(b) + 1024
 	p.state.add(b, p.Segments(), time.Now().UnixMilli())
-	isSkipped := planted.Has(planted.ReplaySkipsMarkers) && written == 0 && b.IsMarker()
-	if b.InTransaction() && !isSkipped {
+	if b.InTransaction() {
 		p.noteTransaction(b, t)
 	}
 	if len(p.recent) == recentBatches {

@@ -13,7 +13,6 @@ import (
 
 	"github.com/btrlog/btrlog/integrations/kafka/internal/batch"
 	"github.com/btrlog/btrlog/integrations/kafka/internal/txn"
-	"github.com/btrlog/btrlog/internal/planted"
 )
 
 // transactions is a part of the state. It stays zero, and so is not stored, until the gateways have
@@ -191,9 +190,6 @@ func (p *Partition) Stable() int64 {
 		if c.end > committed {
 			stable = min(stable, c.first)
 		}
-	}
-	if planted.Has(planted.StableOffsetIsInclusive) {
-		stable = min(stable+1, committed)
 	}
 	return max(stable, p.state.Start)
 }

@@ -11,9 +11,10 @@ import (
 	"github.com/btrlog/btrlog/integrations/mount"
 	"github.com/btrlog/btrlog/internal/testkit/cluster"
 	"github.com/btrlog/btrlog/internal/testkit/violation"
+	"github.com/btrlog/btrlog/lab/rig/planted"
 )
 
-func TestMain(m *testing.M) { os.Exit(cluster.SimulatedMain(m)) }
+func TestMain(m *testing.M) { os.Exit(planted.SimulatedMain(m)) }
 
 func TestAColdMountTakesFewSerialRequests(t *testing.T) {
 	cluster.Simulate(t, func(t *testing.T) {
