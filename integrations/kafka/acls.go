@@ -13,7 +13,7 @@ import (
 	"github.com/btrlog/btrlog"
 	"github.com/btrlog/btrlog/integrations/kafka/internal/access"
 	"github.com/btrlog/btrlog/integrations/kafka/internal/catalog"
-	"github.com/btrlog/btrlog/internal/auth"
+	"github.com/btrlog/btrlog/internal/tenancy"
 )
 
 var (
@@ -78,7 +78,7 @@ func (c *call) describeACLs(req *kmsg.DescribeACLsRequest) *kmsg.DescribeACLsRes
 	}
 	indexOf := map[access.ACL]int{} // of each resource in the reply
 	for _, b := range findACLs(c.gateway.catalog.View().Restrictions, filter) {
-		if b.user != c.user.Subject && !c.user.Has(auth.Monitor) {
+		if b.user != c.user.Subject && !c.user.Has(tenancy.Monitor) {
 			continue
 		}
 		resource := access.ACL{Type: b.acl.Type, Name: b.acl.Name, Pattern: b.acl.Pattern}
@@ -105,7 +105,7 @@ func (c *call) checkACLAdmin() error {
 	switch {
 	case c.user == nil:
 		return errNoACLs
-	case !c.user.Has(auth.Admin):
+	case !c.user.Has(tenancy.Admin):
 		return errChangeACLs
 	}
 	return nil

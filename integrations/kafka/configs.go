@@ -11,7 +11,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/btrlog/btrlog/integrations/kafka/internal/catalog"
-	"github.com/btrlog/btrlog/internal/auth"
+	"github.com/btrlog/btrlog/internal/tenancy"
 )
 
 type described = kmsg.DescribeConfigsResponseResourceConfig
@@ -121,7 +121,7 @@ func (c *call) alter(kind kmsg.ConfigResourceType, name string, dryRun bool, edi
 	if err := cat.Strengthen(c.ctx, t, need, true); err != nil || dryRun {
 		return err
 	}
-	if err := c.pay(auth.Rates{Opens: 1}); err != nil {
+	if err := c.pay(tenancy.Rates{Opens: 1}); err != nil {
 		return err
 	}
 

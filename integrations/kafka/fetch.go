@@ -11,7 +11,7 @@ import (
 
 	"github.com/btrlog/btrlog/integrations/kafka/internal/batch"
 	"github.com/btrlog/btrlog/integrations/kafka/internal/partition"
-	"github.com/btrlog/btrlog/internal/auth"
+	"github.com/btrlog/btrlog/internal/tenancy"
 )
 
 // maxFetchBytes limits a reply, unless its first batch is larger.
@@ -44,7 +44,7 @@ func (c *call) fetch(req *kmsg.FetchRequest) *kmsg.FetchResponse {
 
 	c.cleanUp() // the request's bytes are not needed during the wait
 	f.gather(int64(req.MinBytes), min(time.Duration(req.MaxWaitMillis)*time.Millisecond, patience))
-	c.user.Charge(auth.Rates{ReadBytes: f.bytes})
+	c.user.Charge(tenancy.Rates{ReadBytes: f.bytes})
 	c.gateway.counters.bytesOut.Add(f.bytes)
 
 	f.finish()
@@ -120,7 +120,7 @@ func (f *fetching) gather(enough int64, wait time.Duration) {
 		}
 	}
 
-	if c.awaitQuota(c.limited(ctx, max(wait, 5*time.Second)), auth.Rates{ReadBytes: 1}) != nil {
+	if c.awaitQuota(c.limited(ctx, max(wait, 5*time.Second)), tenancy.Rates{ReadBytes: 1}) != nil {
 		return // the reply has no batches, and no error
 	}
 

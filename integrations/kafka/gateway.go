@@ -21,9 +21,9 @@ import (
 	"github.com/btrlog/btrlog/integrations/kafka/internal/group"
 	"github.com/btrlog/btrlog/integrations/kafka/internal/partition"
 	"github.com/btrlog/btrlog/integrations/kafka/internal/peer"
-	"github.com/btrlog/btrlog/internal/auth"
 	"github.com/btrlog/btrlog/internal/base/retry"
 	"github.com/btrlog/btrlog/internal/network/hostnet"
+	"github.com/btrlog/btrlog/internal/tenancy"
 	"github.com/btrlog/btrlog/own"
 )
 
@@ -101,7 +101,7 @@ func (c *Config) complete() error {
 		c.ListenTCP = func(at *net.TCPAddr) (net.Listener, error) { return net.ListenTCP("tcp", at) }
 	}
 	switch {
-	case len(c.Name) > 20 || auth.CheckLabel("name", c.Name) != nil:
+	case len(c.Name) > 20 || tenancy.CheckLabel("name", c.Name) != nil:
 		return errors.New("the name has at most 20 letters, digits, '_' and '-'")
 	case c.ID < 0 || c.MaintainEvery < 0 || c.MaxTransactionTimeout < 0 || c.Takeover < catalog.MinSilence:
 		return errors.New("the id and the intervals must not be negative, and a takeover needs at least a second")
@@ -251,10 +251,10 @@ func (g *gateway) run(ctx context.Context) (err error) {
 }
 
 func (g *gateway) accessConfig() access.Config {
-	audience := cmp.Or(g.cfg.TokenAudience, auth.DefaultAudience)
+	audience := cmp.Or(g.cfg.TokenAudience, tenancy.DefaultAudience)
 	cfg := access.Config{
 		Dir:     g.cfg.Credentials,
-		Rules:   auth.TokenRules{Audience: audience, MaxLife: g.cfg.TokenMaxLife},
+		Rules:   tenancy.TokenRules{Audience: audience, MaxLife: g.cfg.TokenMaxLife},
 		TLS12:   g.cfg.AllowTLS12,
 		LoginOf: func(name string) *access.Login { return g.catalog.View().Users[name] },
 	}

@@ -10,7 +10,7 @@ import (
 
 	"github.com/btrlog/btrlog"
 	"github.com/btrlog/btrlog/integrations/kafka/internal/catalog"
-	"github.com/btrlog/btrlog/internal/auth"
+	"github.com/btrlog/btrlog/internal/tenancy"
 )
 
 func (c *call) groupSettings(name string, r right) (catalog.GroupSettings, error) {
@@ -61,7 +61,7 @@ func (c *call) alterGroup(in kmsg.IncrementalAlterConfigsRequestResource, dryRun
 		return err
 	}
 
-	if err := c.pay(auth.Rates{Opens: 1}); err != nil {
+	if err := c.pay(tenancy.Rates{Opens: 1}); err != nil {
 		return err
 	}
 	detail := settingsText(catalog.Settings(planned))

@@ -15,7 +15,7 @@ import (
 
 	"github.com/btrlog/btrlog/integrations/kafka/internal/catalog"
 	"github.com/btrlog/btrlog/integrations/kafka/internal/group"
-	"github.com/btrlog/btrlog/internal/auth"
+	"github.com/btrlog/btrlog/internal/tenancy"
 )
 
 // shardOf returns the shard that has a group. It is part of the stored format.
@@ -40,7 +40,7 @@ func (c *call) onGroup(name string, r right, use func(*group.Shard)) int16 {
 	stores := key == kmsg.JoinGroup || key == kmsg.SyncGroup || key == kmsg.OffsetCommit ||
 		key == kmsg.TxnOffsetCommit || isBeat && beat.MemberEpoch == 0
 	mayStore := stores || isBeat && (beat.SubscribedTopicNames != nil || beat.SubscribedTopicRegex != nil)
-	if mayStore && c.pay(auth.Rates{Appends: 1, Bytes: c.size}) != nil {
+	if mayStore && c.pay(tenancy.Rates{Appends: 1, Bytes: c.size}) != nil {
 		return retryCode(key, kerr.CoordinatorLoadInProgress)
 	}
 	l := c.gateway.leadShard(shardOf(name))

@@ -14,7 +14,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/btrlog/btrlog/integrations/kafka/internal/access"
-	"github.com/btrlog/btrlog/internal/auth"
+	"github.com/btrlog/btrlog/internal/tenancy"
 )
 
 // handshake sets up TLS, if the gateway has credentials. A client's certificate counts as a login,
@@ -75,7 +75,7 @@ func beginSASL(guard *access.Guard, mechanism string) saslStep {
 		return func(ctx context.Context, message string) (string, *access.User, error) {
 			token := strings.TrimSpace(find(message))
 			user, err := guard.ByToken(ctx, token)
-			if _, malformed := auth.ParseToken(token); malformed != nil {
+			if !tenancy.IsToken(token) {
 				err = fmt.Errorf("%w; a user's password needs the mechanism %s", err, access.SHA512)
 			}
 			return "", user, err
@@ -135,14 +135,14 @@ func (c *call) saslAuthenticate(req *kmsg.SASLAuthenticateRequest) *kmsg.SASLAut
 	}
 	c.conn.sasl = nil // each attempt needs its own handshake
 	old := c.conn.login
-	if err == nil && old != nil && old.Kind != auth.Certificate && user.Subject != old.Subject {
+	if err == nil && old != nil && old.Kind != tenancy.Certificate && user.Subject != old.Subject {
 		err = errors.New("a connection cannot change its subject")
 	}
 	if err != nil {
 		return c.refuseLogin(err)
 	}
 	c.conn.login = user
-	if user.Kind == auth.Token {
+	if user.Kind == tenancy.Token {
 		r.SessionLifetimeMillis = max(1, time.Until(user.Expires).Milliseconds())
 	}
 	return r

@@ -10,7 +10,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/btrlog/btrlog/integrations/kafka/internal/catalog"
-	"github.com/btrlog/btrlog/internal/auth"
+	"github.com/btrlog/btrlog/internal/tenancy"
 )
 
 // metadata answers Metadata, versions 0 to 12, with all gateways, and the leader of each partition
@@ -136,14 +136,14 @@ func (c *call) describeCluster(req *kmsg.DescribeClusterRequest) *kmsg.DescribeC
 
 // clusterOperations returns a bit for each of Kafka's operations that the user has on the cluster.
 func (c *call) clusterOperations() (bits int32) {
-	for op, needs := range map[kmsg.ACLOperation]auth.Ops{
+	for op, needs := range map[kmsg.ACLOperation]tenancy.Ops{
 		kmsg.ACLOperationDescribe:        mayDescribe,
 		kmsg.ACLOperationDescribeConfigs: mayDescribe,
-		kmsg.ACLOperationIdempotentWrite: auth.Append,
-		kmsg.ACLOperationCreate:          auth.Create,
-		kmsg.ACLOperationAlter:           auth.Admin,
-		kmsg.ACLOperationAlterConfigs:    auth.Admin,
-		kmsg.ACLOperationClusterAction:   auth.Admin,
+		kmsg.ACLOperationIdempotentWrite: tenancy.Append,
+		kmsg.ACLOperationCreate:          tenancy.Create,
+		kmsg.ACLOperationAlter:           tenancy.Admin,
+		kmsg.ACLOperationAlterConfigs:    tenancy.Admin,
+		kmsg.ACLOperationClusterAction:   tenancy.Admin,
 	} {
 		if c.has(needs) {
 			bits |= 1 << op

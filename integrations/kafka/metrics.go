@@ -13,7 +13,7 @@ import (
 	"github.com/btrlog/btrlog/hostguard"
 	"github.com/btrlog/btrlog/integrations/kafka/internal/catalog"
 	"github.com/btrlog/btrlog/integrations/kafka/internal/coordinator"
-	"github.com/btrlog/btrlog/internal/auth"
+	"github.com/btrlog/btrlog/internal/tenancy"
 	"github.com/btrlog/btrlog/metrics"
 )
 
@@ -114,7 +114,7 @@ func (g *gateway) mayScrape(r *http.Request) bool {
 	if header := r.Header.Get("Authorization"); header != "" {
 		user, err = g.guard.ByToken(r.Context(), strings.TrimPrefix(header, "Bearer "))
 	}
-	return err == nil && user.Has(auth.Monitor) && user.CoversAll()
+	return err == nil && user.Has(tenancy.Monitor) && user.CoversAll()
 }
 
 // measure returns nothing before the gateway has joined.

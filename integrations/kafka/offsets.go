@@ -10,7 +10,7 @@ import (
 
 	"github.com/btrlog/btrlog/integrations/kafka/internal/catalog"
 	"github.com/btrlog/btrlog/integrations/kafka/internal/partition"
-	"github.com/btrlog/btrlog/internal/auth"
+	"github.com/btrlog/btrlog/internal/tenancy"
 )
 
 // query is a question about one partition, whose answer must not be stale.
@@ -133,11 +133,11 @@ func (c *call) offsetAt(ctx context.Context, p *partition.Partition, term int32,
 	case time < askHighestTime:
 		return partition.Found{}, kerr.UnsupportedVersion
 	}
-	if c.awaitQuota(ctx, auth.Rates{ReadBytes: 1}) != nil || !c.gateway.searches.Take(ctx, c.user, 1) {
+	if c.awaitQuota(ctx, tenancy.Rates{ReadBytes: 1}) != nil || !c.gateway.searches.Take(ctx, c.user, 1) {
 		return partition.Found{}, kerr.RequestTimedOut
 	}
 	defer c.gateway.searches.Return(c.user, 1)
-	c.user.Charge(auth.Rates{ReadBytes: searchBytes})
+	c.user.Charge(tenancy.Rates{ReadBytes: searchBytes})
 	if time == askHighestTime {
 		return p.Latest(ctx)
 	}
@@ -219,7 +219,7 @@ func (c *call) deleteRecords(req *kmsg.DeleteRecordsRequest) *kmsg.DeleteRecords
 // topicToTrim returns a topic whose records may be deleted. A refusal costs the tenant as much.
 func (c *call) topicToTrim(name string) (*catalog.Topic, error) {
 	t, topicErr := c.topic(name, toDeleteRecords)
-	quotaErr := c.pay(auth.Rates{Opens: 1})
+	quotaErr := c.pay(tenancy.Rates{Opens: 1})
 	if err := cmp.Or(topicErr, quotaErr); err != nil {
 		return nil, err
 	}

@@ -13,12 +13,12 @@ import (
 
 	"github.com/btrlog/btrlog/integrations/kafka/internal/catalog"
 	"github.com/btrlog/btrlog/integrations/kafka/internal/coordinator"
-	"github.com/btrlog/btrlog/internal/auth"
+	"github.com/btrlog/btrlog/internal/tenancy"
 )
 
 // namespaceOf precedes a login's transactional ids in the coordinator. Many programs make their ids
 // up, so they cannot begin with a tenant's name. A login for all topics sees all ids in this form.
-func namespaceOf(g *auth.Grant) string {
+func namespaceOf(g *tenancy.Grant) string {
 	switch {
 	case g.CoversAll():
 		return ""
@@ -33,7 +33,7 @@ var ErrOpenTransactions = errors.New("with another tenant or prefix, the user ca
 
 // refuseOrphans precedes the change of a user's rights. The coordinator does not know which user
 // has begun a transaction, so this names all that the former rights could have begun.
-func refuseOrphans(ctx context.Context, c *catalog.Catalog, former, now *auth.Grant) error {
+func refuseOrphans(ctx context.Context, c *catalog.Catalog, former, now *tenancy.Grant) error {
 	if former == nil || namespaceOf(former) == namespaceOf(now) || !c.View().HasTransactions {
 		return nil
 	}

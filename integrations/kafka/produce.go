@@ -12,7 +12,7 @@ import (
 	"github.com/btrlog/btrlog/integrations/kafka/internal/catalog"
 	"github.com/btrlog/btrlog/integrations/kafka/internal/partition"
 	"github.com/btrlog/btrlog/integrations/kafka/internal/txn"
-	"github.com/btrlog/btrlog/internal/auth"
+	"github.com/btrlog/btrlog/internal/tenancy"
 )
 
 // produce answers Produce, versions 3 to 12. It appends one batch to each partition that the
@@ -81,9 +81,9 @@ const checkFor = 5 * time.Second
 // It charges the tenant for all bytes of the request, and for the records of those parts.
 func (p *production) checkAll(ctx context.Context) (checked []producePart) {
 	c := p.call
-	cost := auth.Rates{Bytes: c.size}
+	cost := tenancy.Rates{Bytes: c.size}
 	// Checks decompress, so a tenant may run only a few at once.
-	admitted := c.awaitQuota(ctx, auth.Rates{Appends: 1, Bytes: 1}) == nil && c.gateway.checks.Take(ctx, c.user, 1)
+	admitted := c.awaitQuota(ctx, tenancy.Rates{Appends: 1, Bytes: 1}) == nil && c.gateway.checks.Take(ctx, c.user, 1)
 	deadline := time.Now().Add(checkFor)
 
 	for _, in := range p.req.Topics {

@@ -11,9 +11,8 @@ import (
 
 	"github.com/btrlog/btrlog/integrations/kafka/internal/access"
 	"github.com/btrlog/btrlog/integrations/kafka/internal/catalog"
-	"github.com/btrlog/btrlog/internal/auth"
 	"github.com/btrlog/btrlog/internal/base/retry"
-	"github.com/btrlog/btrlog/internal/meta"
+	"github.com/btrlog/btrlog/internal/tenancy"
 )
 
 // A tenant's rates work on credit. A request waits until the tenant has no debt, and is then
@@ -26,7 +25,7 @@ var errQuota = fmt.Errorf("%w The tenant has used up its quota", kerr.RequestTim
 
 // awaitQuota waits until the tenant has no debt in the rates that are not zero in kinds. It returns
 // errQuota if ctx ends. The caller charges the user afterwards.
-func (c *call) awaitQuota(ctx context.Context, kinds auth.Rates) error {
+func (c *call) awaitQuota(ctx context.Context, kinds tenancy.Rates) error {
 	for ctx.Err() == nil {
 		debt := c.user.Debt(kinds)
 		if debt <= 0 {
@@ -41,7 +40,7 @@ func (c *call) awaitQuota(ctx context.Context, kinds auth.Rates) error {
 }
 
 // pay waits for the quota and charges it, for work whose cost is known before.
-func (c *call) pay(cost auth.Rates) error {
+func (c *call) pay(cost tenancy.Rates) error {
 	if err := c.awaitQuota(c.limited(c.ctx, patience/2), cost); err != nil {
 		return err
 	}
@@ -81,10 +80,10 @@ func (c *call) logQuota(topic string, more int32) (catalog.Admit, error) {
 	if limit == 0 {
 		return admitAll, nil
 	}
-	prefix := auth.TenantOf(topic) + "."
+	prefix := tenancy.TenantOf(topic) + "."
 	var otherLogs int64
 	for _, err := range c.gateway.client.Logs(c.ctx, prefix) {
-		if err != nil && !meta.Unusable(err) { // an unusable record may be that of a live log
+		if err != nil && !tenancy.IsUnusableLog(err) { // an unusable record may be that of a live log
 			return nil, err
 		}
 		otherLogs++

@@ -9,7 +9,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/btrlog/btrlog/integrations/kafka/internal/catalog"
-	"github.com/btrlog/btrlog/internal/auth"
+	"github.com/btrlog/btrlog/internal/tenancy"
 )
 
 // The copies of a partition are on the log nodes, so a gateway has no replicas to move. A log has
@@ -80,7 +80,7 @@ func (c *call) reassign(in kmsg.AlterPartitionAssignmentsRequestTopic, mayResize
 	case !mayResize:
 		return fmt.Errorf("%w The request does not allow it to change", kerr.InvalidReplicationFactor)
 	}
-	if err := c.pay(auth.Rates{Opens: 1}); err != nil {
+	if err := c.pay(tenancy.Rates{Opens: 1}); err != nil {
 		return err
 	}
 	end := c.announceTopic(actionChangeTopic, t, fmt.Sprint(count, " replicas"))

@@ -4,32 +4,32 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/btrlog/btrlog/integrations/kafka/internal/access"
-	"github.com/btrlog/btrlog/internal/auth"
+	"github.com/btrlog/btrlog/internal/tenancy"
 )
 
 // right is what a request needs on a topic, a group or a transactional id. The login must have one
 // of the operations, and the user's ACLs can then still refuse.
 type right struct {
-	ops auth.Ops
+	ops tenancy.Ops
 	acl kmsg.ACLOperation
 }
 
 // mayDescribe is enough to see a topic's metadata and settings.
-const mayDescribe = auth.AnyOnLog | auth.Monitor
+const mayDescribe = tenancy.AnyOnLog | tenancy.Monitor
 
 var (
 	toDescribe       = right{ops: mayDescribe, acl: kmsg.ACLOperationDescribe}
-	toListOffsets    = right{ops: auth.Read | auth.Monitor, acl: kmsg.ACLOperationDescribe}
-	toCheckEpochs    = right{ops: auth.Read, acl: kmsg.ACLOperationDescribe}
-	toListProducers  = right{ops: auth.Read | auth.Monitor, acl: kmsg.ACLOperationRead}
-	toRead           = right{ops: auth.Read, acl: kmsg.ACLOperationRead}
-	toWrite          = right{ops: auth.Append, acl: kmsg.ACLOperationWrite}
-	toCreate         = right{ops: auth.Create, acl: kmsg.ACLOperationCreate}
-	toReshape        = right{ops: auth.Create, acl: kmsg.ACLOperationAlter}
-	toDelete         = right{ops: auth.Delete, acl: kmsg.ACLOperationDelete}
-	toDeleteRecords  = right{ops: auth.Trim, acl: kmsg.ACLOperationDelete}
+	toListOffsets    = right{ops: tenancy.Read | tenancy.Monitor, acl: kmsg.ACLOperationDescribe}
+	toCheckEpochs    = right{ops: tenancy.Read, acl: kmsg.ACLOperationDescribe}
+	toListProducers  = right{ops: tenancy.Read | tenancy.Monitor, acl: kmsg.ACLOperationRead}
+	toRead           = right{ops: tenancy.Read, acl: kmsg.ACLOperationRead}
+	toWrite          = right{ops: tenancy.Append, acl: kmsg.ACLOperationWrite}
+	toCreate         = right{ops: tenancy.Create, acl: kmsg.ACLOperationCreate}
+	toReshape        = right{ops: tenancy.Create, acl: kmsg.ACLOperationAlter}
+	toDelete         = right{ops: tenancy.Delete, acl: kmsg.ACLOperationDelete}
+	toDeleteRecords  = right{ops: tenancy.Trim, acl: kmsg.ACLOperationDelete}
 	toReadSettings   = right{ops: mayDescribe, acl: kmsg.ACLOperationDescribeConfigs}
-	toChangeSettings = right{ops: auth.Trim, acl: kmsg.ACLOperationAlterConfigs}
+	toChangeSettings = right{ops: tenancy.Trim, acl: kmsg.ACLOperationAlterConfigs}
 )
 
 func (c *call) mayOnTopic(r right, name string) bool {
@@ -45,11 +45,11 @@ func (c *call) mayOnTransactions(r right, id string) bool {
 	return c.has(r.ops) && c.aclsPermit(r, kmsg.ACLResourceTypeTransactionalId, id)
 }
 
-func (c *call) has(ops auth.Ops) bool { return c.user == nil || c.user.Has(ops) }
+func (c *call) has(ops tenancy.Ops) bool { return c.user == nil || c.user.Has(ops) }
 
 // aclsPermit exempts an administrator, who could delete them.
 func (c *call) aclsPermit(r right, kind kmsg.ACLResourceType, name string) bool {
-	if c.has(auth.Admin) {
+	if c.has(tenancy.Admin) {
 		return true
 	}
 	act := access.Act{Type: kind, Name: name, Operation: r.acl, From: c.conn.from}

@@ -12,7 +12,7 @@ import (
 
 	"github.com/btrlog/btrlog"
 	"github.com/btrlog/btrlog/integrations/kafka/internal/access"
-	"github.com/btrlog/btrlog/internal/auth"
+	"github.com/btrlog/btrlog/internal/tenancy"
 )
 
 var (
@@ -26,7 +26,7 @@ func (c *call) describeUsers(
 	req *kmsg.DescribeUserSCRAMCredentialsRequest,
 ) *kmsg.DescribeUserSCRAMCredentialsResponse {
 	r := kmsg.NewPtrDescribeUserSCRAMCredentialsResponse()
-	if c.user != nil && !c.user.Has(auth.Monitor) {
+	if c.user != nil && !c.user.Has(tenancy.Monitor) {
 		r.ErrorCode, r.ErrorMessage = c.gateway.explain(errNotMonitor, nil)
 		return r
 	}
@@ -139,7 +139,7 @@ func (c *call) alterUsers(req *kmsg.AlterUserSCRAMCredentialsRequest) *kmsg.Alte
 func (c *call) alterUser(name string, change *userChange) error {
 	// A gateway without credentials refuses too. Whoever reached it could otherwise change a user's
 	// password for the other gateways.
-	if c.user == nil || !c.user.Has(auth.Admin) {
+	if c.user == nil || !c.user.Has(tenancy.Admin) {
 		return errNotAdmin
 	}
 	if err := access.CheckUserName(name); err != nil {

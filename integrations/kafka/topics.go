@@ -9,7 +9,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/btrlog/btrlog/integrations/kafka/internal/catalog"
-	"github.com/btrlog/btrlog/internal/auth"
+	"github.com/btrlog/btrlog/internal/tenancy"
 )
 
 const maxNewTopics = 1000
@@ -37,7 +37,7 @@ func (g *gateway) reserveOffsetsTopic(ctx context.Context) {
 
 // create goes on if the client hangs up, so that a large topic is there when it asks again.
 func (c *call) create(t *catalog.Topic, dryRun bool) error {
-	if err := c.pay(auth.Rates{Opens: int64(t.Partitions)}); err != nil {
+	if err := c.pay(tenancy.Rates{Opens: int64(t.Partitions)}); err != nil {
 		return err
 	}
 	admit, err := c.logQuota(t.Name, t.Partitions)
@@ -165,7 +165,7 @@ func (c *call) grow(in kmsg.CreatePartitionsRequestTopic, dryRun bool) error {
 		return err
 	}
 
-	if err := c.pay(auth.Rates{Opens: int64(in.Count - t.Partitions)}); err != nil {
+	if err := c.pay(tenancy.Rates{Opens: int64(in.Count - t.Partitions)}); err != nil {
 		return err
 	}
 	admit, err := c.logQuota(t.Name, in.Count-t.Partitions)

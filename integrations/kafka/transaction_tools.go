@@ -17,7 +17,7 @@ import (
 	"github.com/btrlog/btrlog/integrations/kafka/internal/group"
 	"github.com/btrlog/btrlog/integrations/kafka/internal/partition"
 	"github.com/btrlog/btrlog/integrations/kafka/internal/txn"
-	"github.com/btrlog/btrlog/internal/auth"
+	"github.com/btrlog/btrlog/internal/tenancy"
 )
 
 // This file answers the requests of kafka-transactions.sh.
@@ -188,7 +188,7 @@ func (c *call) writeMarkers(req *kmsg.WriteTxnMarkersRequest) *kmsg.WriteTxnMark
 
 func (c *call) abortAt(marker kmsg.WriteTxnMarkersRequestMarker, topic string, index int32) error {
 	switch {
-	case !c.has(auth.Admin):
+	case !c.has(tenancy.Admin):
 		return kerr.ClusterAuthorizationFailed
 	case marker.Committed:
 		return kerr.InvalidRequest

@@ -15,7 +15,7 @@ import (
 	"github.com/btrlog/btrlog/integrations/kafka/internal/coordinator"
 	"github.com/btrlog/btrlog/integrations/kafka/internal/group"
 	"github.com/btrlog/btrlog/integrations/kafka/internal/txn"
-	"github.com/btrlog/btrlog/internal/auth"
+	"github.com/btrlog/btrlog/internal/tenancy"
 )
 
 // produceAdds and the others are the first versions of KIP-890. From them on, a write adds its own
@@ -67,7 +67,7 @@ type coordinated func(ctx context.Context, co *coordinator.Coordinator, name str
 // onCoordinator returns the code for a request. If its outcome is unknown, the client repeats it.
 func (c *call) onCoordinator(id string, use coordinated) int16 {
 	name, err := c.transactionName(id, toWrite)
-	if err == nil && c.pay(auth.Rates{Appends: 1, Bytes: c.size}) != nil {
+	if err == nil && c.pay(tenancy.Rates{Appends: 1, Bytes: c.size}) != nil {
 		err = kerr.CoordinatorLoadInProgress
 	}
 
@@ -97,7 +97,7 @@ func (c *call) initProducerID(req *kmsg.InitProducerIDRequest) *kmsg.InitProduce
 	switch {
 	case req.TransactionalID != nil:
 		p, code = c.initTransactions(req)
-	case !c.has(auth.Append):
+	case !c.has(tenancy.Append):
 		code = kerr.ClusterAuthorizationFailed.Code
 	default:
 		p.ID = c.gateway.session.Load().ProducerID()

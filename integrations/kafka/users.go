@@ -14,7 +14,7 @@ import (
 	"github.com/btrlog/btrlog"
 	"github.com/btrlog/btrlog/integrations/kafka/internal/access"
 	"github.com/btrlog/btrlog/integrations/kafka/internal/catalog"
-	"github.com/btrlog/btrlog/internal/auth"
+	"github.com/btrlog/btrlog/internal/tenancy"
 )
 
 // Rights says what a user may do, as the flags of 'btrlog token issue' do.
@@ -25,12 +25,12 @@ type Rights struct {
 	Class  string `json:"class,omitempty"`
 }
 
-func (r Rights) grant() (_ *auth.Grant, err error) {
-	g := &auth.Grant{Tenant: r.Tenant, Prefix: r.Prefix, Class: r.Class}
-	if g.Ops, err = auth.ParseOps(r.Ops); err == nil {
+func (r Rights) grant() (_ *tenancy.Grant, err error) {
+	g := &tenancy.Grant{Tenant: r.Tenant, Prefix: r.Prefix, Class: r.Class}
+	if g.Ops, err = tenancy.ParseOps(r.Ops); err == nil {
 		err = g.Check()
 	}
-	if g.Ops&auth.Mirror != 0 {
+	if g.Ops&tenancy.Mirror != 0 {
 		err = errors.New("a Kafka user cannot have the operation mirror, because the nodes accept no password")
 	}
 	if err != nil {
@@ -184,7 +184,7 @@ func changeCatalog(
 }
 
 // rightsText describes a grant, in which topics and groups stand for logs.
-func rightsText(g *auth.Grant) string {
+func rightsText(g *tenancy.Grant) string {
 	text := strings.Replace(g.String(), " logs", " topics and groups", 1)
 	if g.Class != "" {
 		return text + ", class " + g.Class

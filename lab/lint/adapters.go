@@ -13,9 +13,12 @@ var forAdapters = []string{"internal/base", "internal/network/hostnet", "interna
 // conventions, the files of credentials, and the counters that its servers report.
 var forAdapterCommands = []string{"internal/cli", "internal/auth", "internal/network/storecount"}
 
-// forOneAdapter lists what only one adapter may import.
+// forOneAdapter lists what only one adapter, or only its commands, may import.
 var forOneAdapter = map[string][]string{
-	"integrations/kafka": {"internal/auth", "internal/meta", "internal/protocol"},
+	// The gateway applies the nodes' rights and quotas to its own clients.
+	"integrations/kafka": {"internal/tenancy"},
+	// The command hides the client's warnings about a node that has fenced a writer.
+	"integrations/kafka/kafkacmd": {"internal/protocol"},
 	// The driver serves each volume with a mount.
 	"integrations/csi": {"integrations/mount"},
 }
@@ -52,7 +55,7 @@ func Adapters(t *Tree) []string {
 		}
 		allowed := slices.Concat([]string{adapter}, forAdapters, forOneAdapter[adapter])
 		if isAdapterCommand(f) {
-			allowed = append(allowed, forAdapterCommands...)
+			allowed = slices.Concat(allowed, forAdapterCommands, forOneAdapter[f.Dir()])
 		}
 		for _, s := range f.AST.Imports {
 			dir, ours := strings.CutPrefix(strings.Trim(s.Path.Value, `"`), t.Module+"/")

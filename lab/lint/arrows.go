@@ -148,6 +148,8 @@ var Table = []Row{
 		Why: "it reads values and text of any meaning, for the client too"},
 	{Dir: "internal/auth", Tests: true, May: []string{"internal/base/input"},
 		Why: "it judges credentials by their content; nodes and clients act on that"},
+	{Dir: "internal/tenancy", May: []string{"internal/auth", "internal/auth/quota", "internal/meta", "objstore"},
+		Why: "it is the Kafka gateway's view of those packages, and knows nothing of Kafka"},
 	{Dir: "internal/auth/seal", Tests: true, Std: []string{"os"}, Why: "it seals any bytes; callers own the sessions"},
 	{Dir: "internal/auth/quota", Tests: true, Std: []string{"net", "os"},
 		Why: "it limits any rate on the caller's clock"},

@@ -6,27 +6,21 @@ import (
 	"cmp"
 	"context"
 	"crypto/tls"
-	"crypto/x509"
 	"errors"
 	"fmt"
 	"math"
-	"math/rand/v2"
-	"slices"
-	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
 
 	"github.com/btrlog/btrlog"
-	"github.com/btrlog/btrlog/internal/auth"
-	"github.com/btrlog/btrlog/internal/auth/quota"
-	"github.com/btrlog/btrlog/internal/meta"
+	"github.com/btrlog/btrlog/internal/tenancy"
 )
 
 // Config is what a Guard needs beside its client.
 type Config struct {
 	Dir   string // of the gateway's credentials
-	Rules auth.TokenRules
+	Rules tenancy.TokenRules
 	TLS12 bool // is allowed too
 	// LoginOf returns the stored user with a name, or nil.
 	LoginOf func(name string) *Login
@@ -39,9 +33,9 @@ type Config struct {
 // that only one Refresh may run at a time. It is nil if the gateway has no credentials.
 type Guard struct {
 	Config
-	files    *auth.Files
-	catalog  *meta.Catalog
-	policy   atomic.Pointer[auth.Policy]
+	files    *tenancy.Files
+	policies *tenancy.PolicyReader
+	policy   atomic.Pointer[tenancy.Policy]
 	buckets  sync.Map // from an account to its buckets, one for each rate
 	revision int64    // of the policy; only Refresh uses it
 }
@@ -49,28 +43,17 @@ type Guard struct {
 // Open reads a gateway's credentials, and the cluster's policy.
 func Open(ctx context.Context, client *btrlog.Client, cfg Config) (g *Guard, err error) {
 	g = &Guard{Config: cfg}
-	if g.files, err = auth.OpenFiles(cfg.Dir, ""); err != nil {
+	if g.files, err = tenancy.OpenFiles(cfg.Dir); err != nil {
 		return nil, err
 	}
-	if own := g.files.Current().Certificate; own == nil || !isGateway(own.Leaf) {
+	if own := g.files.Current().Certificate; own == nil || !tenancy.IsGateway(own.Leaf) {
 		return nil, fmt.Errorf("%s has no gateway's certificate; get one with 'btrlog cert issue --gateway NAME=HOST'",
 			cfg.Dir)
 	}
-	if g.catalog, err = metadataOf(client); err != nil {
+	if g.policies, err = tenancy.NewPolicyReader(client.ObjectStore()); err != nil {
 		return nil, err
 	}
 	return g, g.Refresh(ctx)
-}
-
-func metadataOf(client *btrlog.Client) (*meta.Catalog, error) {
-	store, root := client.ObjectStore()
-	return meta.New(store, meta.Config{
-		Root:   strings.TrimSuffix(root, "/"),
-		Now:    time.Now,
-		Random: rand.Uint64,
-		// A read fails instead of waiting for another try, because Refresh is called again anyway.
-		Sleep: func(context.Context, time.Duration) error { return context.DeadlineExceeded },
-	})
 }
 
 // TrustKeys makes the guard use a JWK set that was fetched from an issuer.
@@ -79,24 +62,19 @@ func (g *Guard) TrustKeys(issuer string, set []byte) error {
 	return g.files.TrustKeys(issuer, set)
 }
 
-func isGateway(c *x509.Certificate) bool {
-	id, err := auth.IdentityOf(c)
-	return err == nil && !id.Node && slices.Contains(c.ExtKeyUsage, x509.ExtKeyUsageServerAuth)
-}
-
 // Refresh reads the tenants and the revocations. After an error, the last ones stay in force.
 func (g *Guard) Refresh(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, 10*time.Second)
 	defer cancel()
-	r, err := g.catalog.LoadPolicy(ctx)
+	policy, revision, err := g.policies.Read(ctx)
 	if err != nil {
 		return err
 	}
-	if r.Revision < g.revision { // going back would undo revocations
+	if revision < g.revision { // going back would undo revocations
 		return errors.New("the object store has lost the policy, or has an older one")
 	}
-	g.revision = r.Revision
-	g.policy.Store(&r.Policy)
+	g.revision = revision
+	g.policy.Store(policy)
 	return nil
 }
 
@@ -125,13 +103,13 @@ func (g *Guard) MaxLogs(topic string) int64 {
 	if g == nil {
 		return 0
 	}
-	return g.policy.Load().Tenants[auth.TenantOf(topic)].Logs
+	return g.policy.Load().Tenants[tenancy.TenantOf(topic)].Logs
 }
 
 // account is what shares a quota. New rates make a new one.
 type account struct {
 	tenant, class string
-	auth.Rates
+	tenancy.Rates
 }
 
 func (u *User) account() account {
@@ -155,17 +133,17 @@ func (u *User) ReadBytes() int64 {
 var began = time.Now()
 
 // Charge pays for work, and may leave a debt.
-func (u *User) Charge(cost auth.Rates) { u.forBuckets(cost, (*quota.Bucket).Charge) }
+func (u *User) Charge(cost tenancy.Rates) { u.forBuckets(cost, (*tenancy.Bucket).Charge) }
 
 // Debt returns how long the user must wait before more work of the kinds that are not zero.
-func (u *User) Debt(kinds auth.Rates) (wait time.Duration) {
-	u.forBuckets(kinds, func(b *quota.Bucket, _ int64, now time.Duration) { wait = max(wait, b.Take(0, now)) })
+func (u *User) Debt(kinds tenancy.Rates) (wait time.Duration) {
+	u.forBuckets(kinds, func(b *tenancy.Bucket, _ int64, now time.Duration) { wait = max(wait, b.Take(0, now)) })
 	return wait
 }
 
 // forBuckets calls use for each rate that is not zero in cost. A user without a tenant has no
 // limits. The buckets are this gateway's own, so each gateway grants the full rates.
-func (u *User) forBuckets(cost auth.Rates, use func(b *quota.Bucket, amount int64, now time.Duration)) {
+func (u *User) forBuckets(cost tenancy.Rates, use func(b *tenancy.Bucket, amount int64, now time.Duration)) {
 	if u == nil || u.Tenant == "" {
 		return
 	}
@@ -173,7 +151,7 @@ func (u *User) forBuckets(cost auth.Rates, use func(b *quota.Bucket, amount int6
 	now := time.Since(began)
 	buckets, ok := u.guard.buckets.Load(key)
 	if !ok {
-		fresh := new([4]quota.Bucket)
+		fresh := new([4]tenancy.Bucket)
 		for i, rate := range each(key.Rates) {
 			fresh[i].SetRate(rate, now)
 		}
@@ -181,9 +159,9 @@ func (u *User) forBuckets(cost auth.Rates, use func(b *quota.Bucket, amount int6
 	}
 	for i, amount := range each(cost) {
 		if amount > 0 {
-			use(&buckets.(*[4]quota.Bucket)[i], amount, now)
+			use(&buckets.(*[4]tenancy.Bucket)[i], amount, now)
 		}
 	}
 }
 
-func each(r auth.Rates) [4]int64 { return [4]int64{r.Appends, r.Bytes, r.Opens, r.ReadBytes} }
+func each(r tenancy.Rates) [4]int64 { return [4]int64{r.Appends, r.Bytes, r.Opens, r.ReadBytes} }

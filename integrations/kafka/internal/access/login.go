@@ -16,12 +16,12 @@ import (
 	"unicode"
 	"unicode/utf8"
 
-	"github.com/btrlog/btrlog/internal/auth"
+	"github.com/btrlog/btrlog/internal/tenancy"
 )
 
 // Login is what the catalog stores of a user with a password. A stored one never changes.
 type Login struct {
-	Grant     *auth.Grant            `json:"grant,omitempty"` // nil until rights are granted
+	Grant     *tenancy.Grant         `json:"grant,omitempty"` // nil until rights are granted
 	Passwords map[Mechanism]Verifier `json:"passwords"`
 }
 

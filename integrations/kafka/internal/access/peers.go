@@ -5,7 +5,7 @@ import (
 	"crypto/x509"
 	"fmt"
 
-	"github.com/btrlog/btrlog/internal/auth"
+	"github.com/btrlog/btrlog/internal/tenancy"
 )
 
 // CheckPeer returns nil if a chain is that of a gateway which may append to the given catalog. Such
@@ -15,7 +15,7 @@ func (g *Guard) CheckPeer(chain []*x509.Certificate, catalog string) error {
 	if err != nil {
 		return err
 	}
-	if !isGateway(chain[0]) || !user.May(auth.Append, catalog) {
+	if !tenancy.IsGateway(chain[0]) || !user.May(tenancy.Append, catalog) {
 		return fmt.Errorf("the certificate of %q is not that of a gateway of this cluster", user.Subject)
 	}
 	return nil

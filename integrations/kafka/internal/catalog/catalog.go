@@ -25,14 +25,14 @@ import (
 	"github.com/btrlog/btrlog"
 	"github.com/btrlog/btrlog/integrations/kafka/internal/access"
 	"github.com/btrlog/btrlog/integrations/kafka/internal/table"
-	"github.com/btrlog/btrlog/internal/auth"
 	"github.com/btrlog/btrlog/internal/base/retry"
+	"github.com/btrlog/btrlog/internal/tenancy"
 	"github.com/btrlog/btrlog/objstore"
 	"github.com/btrlog/btrlog/own"
 )
 
 // Kind is the kind in the mark of all logs of a gateway. The mark's label tells them apart.
-const Kind = auth.GatewayMark
+const Kind = tenancy.GatewayMark
 
 const catalogLabel = "catalog"
 

@@ -10,7 +10,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 
 	"github.com/btrlog/btrlog/integrations/kafka/internal/table"
-	"github.com/btrlog/btrlog/internal/auth"
+	"github.com/btrlog/btrlog/internal/tenancy"
 )
 
 // The settings of a group of the newer protocol. They are in the catalog, because clients ask any
@@ -84,7 +84,7 @@ func (c *Catalog) EditGroup(ctx context.Context, group string, changes map[strin
 		}
 		others := 0
 		for name := range v.Groups {
-			if name != group && auth.TenantOf(name) == auth.TenantOf(group) {
+			if name != group && tenancy.TenantOf(name) == tenancy.TenantOf(group) {
 				others++
 			}
 		}

@@ -14,7 +14,7 @@ import (
 
 	"github.com/btrlog/btrlog"
 	"github.com/btrlog/btrlog/integrations/kafka/internal/table"
-	"github.com/btrlog/btrlog/internal/auth"
+	"github.com/btrlog/btrlog/internal/tenancy"
 	"github.com/btrlog/btrlog/own"
 )
 
@@ -84,7 +84,7 @@ func (s *Session) CreateTopic(ctx context.Context, t *Topic, admit Admit) error 
 	_, _ = rand.Read(t.ID[:]) // it never fails
 	t.ID[0] &= 0x7f           // Kafka's tools would take an ID that begins with '-' for a flag
 	t.Logs = fmt.Sprintf("%s-%x-", c.Name, t.ID)
-	if tenant := auth.TenantOf(t.Name); auth.CheckLabel("tenant", tenant) == nil {
+	if tenant := tenancy.TenantOf(t.Name); tenancy.CheckLabel("tenant", tenant) == nil {
 		// With a dot, the tenant's tokens would reach these logs past the gateway's checks.
 		t.Logs = fmt.Sprintf("%s-%s-%x-", c.Name, tenant, t.ID)
 	}

@@ -1,13 +1,13 @@
 package group
 
-import "github.com/btrlog/btrlog/internal/auth"
+import "github.com/btrlog/btrlog/internal/tenancy"
 
 // shardBytes and tenantBytes are where a shard's groups stop growing: all, and one tenant's.
 const shardBytes, tenantBytes = 256 << 20, 32 << 20
 
 // full reports whether a group's tenant or shard has used so many times its room.
 func (s *Shard) full(name string, times int) bool {
-	tenant := auth.TenantOf(name)
+	tenant := tenancy.TenantOf(name)
 	return s.bytes > times*shardBytes || tenant != "" && s.byTenant[tenant] > times*tenantBytes
 }
 
@@ -15,7 +15,7 @@ func (s *Shard) full(name string, times int) bool {
 func (g *group) grow(bytes int) { g.shard.charge(g.name, bytes) }
 
 func (s *Shard) charge(group string, bytes int) {
-	tenant := auth.TenantOf(group)
+	tenant := tenancy.TenantOf(group)
 	s.bytes += bytes
 	if s.byTenant[tenant] += bytes; s.byTenant[tenant] == 0 {
 		delete(s.byTenant, tenant)
