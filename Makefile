@@ -1,5 +1,5 @@
 # Building needs Go, git and make, and downloads only the modules listed in go.sum. "make test" also needs a C compiler,
-# for the race detector. This file has the commands that people type. All other checks are stages in lab/ci, which
+# for the race detector. This file has the commands that people type. All other checks are stages, which
 # ".ci/checks list" shows and ".ci/checks run NAME" runs.
 
 SHELL := bash

@@ -175,7 +175,7 @@ func (p *plugin) restart() {
 		p.t.Error("the connection has outlived its plugin")
 	}
 
-	program, err := build.Program(build.Volumes)
+	program, err := build.Program(build.Full)
 	must(p.t, err)
 	line := slices.Concat(p.under, []string{cmp.Or(p.program, program)}, p.args)
 	cmd := exec.Command(line[0], line[1:]...)

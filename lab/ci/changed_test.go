@@ -37,7 +37,7 @@ func TestChangesSelectStages(t *testing.T) {
 
 	write(t, "integrations/kafka/new.go", "")
 	selects("a new file of the gateway", "HEAD", "kafka kafka-units race-kafka scenarios fmt new-code",
-		"tests sequential pebble raft sim planted postgres postgres-units postgres-chains demo-pg patroni "+
+		"tests engine pebble raft sim planted postgres postgres-units postgres-chains demo-pg patroni "+
 			"race-postgres mount mount-records race-mount drill volumes race-csi streams")
 
 	shell(t, "commit")
@@ -59,9 +59,9 @@ func TestAStageFollowsTheImportsOfThisProject(t *testing.T) {
 		{file: "own/takeover.go", want: "tests race postgres mount kafka pebble region", spared: "raft"},
 		{file: "own/copy_test.go", want: "tests race", spared: "postgres"},
 		{file: "internal/base/retry/retry.go", want: "tests race postgres", spared: "workflows"},
-		{file: "integrations/mirror/switch.go", want: "tests scenarios race region", spared: "pebble"},
+		{file: "integrations/mirror/switch.go", want: "scenarios race region", spared: "pebble"},
 		{file: "integrations/mount/record.go", want: "mount volumes drill race-csi", spared: "pebble"},
-		{file: "internal/protocol/opener.go", want: "sim torture-run", spared: "sequential"},
+		{file: "internal/protocol/opener.go", want: "sim torture-run", spared: "engine"},
 		{file: "internal/base/release/release.go", want: "release"},
 		{file: "integrations/mount/mountcmd/mount.go", want: "mount postgres volumes scenarios", spared: "kafka"},
 		{file: "internal/cli/exit.go", want: "tests scenarios kafka mount postgres"},

@@ -41,32 +41,52 @@ func allBut(dirs string) string {
 // only returns the pattern for exactly these tests, whose names lack the word "Test".
 func only(tests string) string { return "'^Test(" + strings.ReplaceAll(tests, " ", "|") + ")$'" }
 
+// inMemory puts the temporary files of tests on tmpfs, unless they are about disks.
+const inMemory = ` -exec "'$PWD/.ci/in-memory'"`
+
 // inParallel has the flags of the product's tests. Those run in the command's workspace, which has
 // the main module too, so one "go test" keeps all cores busy. Most cluster tests wait more than
 // they compute, so several run at a time. The lists of packages begin with the slowest.
-const inParallel = " -vet=off -tags $TAGS_ONLY_S3 -p 6 -parallel 4 -timeout 60m"
+const inParallel = " -vet=off -tags $TAGS_FULL -p 6 -parallel 4 -timeout 60m" + inMemory
 
-// scenarios has the packages of the main module that "make test" leaves to the short tier, with the
-// command's. Most compile the clouds' libraries, or the whole product once more for a simulated
-// clock or a planted fault.
-const scenarios = "test/store integrations/mirror test/heal test/timed test/scale test/security test/gate " +
-	"test/acktrace"
+// core has the packages of "make test": the engine, the path of an append from the client through
+// the protocol and the node to the archive, and the command from end to end.
+const core = "lst test/e2e test/client internal/node internal/archive internal/protocol internal/shard " +
+	"internal/meta internal/network/transport internal/network/wire lst/vfs objstore/localdir own"
 
-// readTheTree has the packages whose tests read the whole checkout. Within "tests", they would make
+// scenarios has the slowest of the main module's other packages. Most compile the clouds'
+// libraries, or the whole product once more for a simulated clock.
+const scenarios = "test/faults test/store integrations/mirror test/heal test/timed test/scale test/security " +
+	"test/gate test/acktrace"
+
+// readTheTree has the packages whose tests read the whole checkout. Within "scenarios", they would make
 // any change repeat it.
 const readTheTree = "lab/ci lab/mutate internal/testkit/recipe lab/lint/vulnerabilities"
 
 // ownStages has the packages of the stages "lint" and "sim".
 const ownStages = "lab/lint lab/sim lab/sim/explore"
 
-// longTests selects those long tests of the storage engine that start no goroutines. Only the stage
-// "sequential" runs them.
-var longTests = only("AgeRetentionAndClockJumps BackupBehindATear BackupHoldsTheView BudgetCountsFilesOfOtherSizes " +
-	"CarryIsIndependentOfMessages CrashAtEveryOperation CrashAtEveryStepOfClose " +
+// sequentialTests are those long tests of the storage engine that start no goroutines, so that the
+// race detector would find nothing in them.
+const sequentialTests = "AgeRetentionAndClockJumps BackupBehindATear BackupHoldsTheView " +
+	"BudgetCountsFilesOfOtherSizes CarryIsIndependentOfMessages CrashAtEveryOperation CrashAtEveryStepOfClose " +
 	"CrashAtEveryWriteOfABackup CrashWhileMakingReady FullDiskOfSmallSegmentsFreesItself " +
 	"KVsReadOneMoment LargeRootCompletes ReadOnlyChangesNothing RestartFlatInStreams " +
 	"SegmentsGrowWithTheStore SlotsModel ZerosInPayloads RetainAgeKeepsADay LostBatchDoesNotLookLikePadding " +
-	"MovedFramesWithLargeBlocks ReaderOutlastsDrops ReaderOutlastsNewFiles")
+	"MovedFramesWithLargeBlocks ReaderOutlastsDrops ReaderOutlastsNewFiles"
+
+var longTests = only(sequentialTests)
+
+// heavyTests adds the engine's other models and fault tests. The stage "engine" runs them, and
+// "make test" does not.
+var heavyTests = only(sequentialTests + " " + modelsAndFaults)
+
+const modelsAndFaults = "AFlippedBitInTheLastWriteIsDamage Model ModelOfRefresh ModelOfRetention ModelBesideWriter " +
+	"SnapshotsEndWhileMuchIsCreated FullStoreIsFreedByManyConsumers FullStoreCanAlwaysBeFreed RecoveryRate " +
+	"SalvageAfterAnyLife LossOfUnknownExtentIsRare EveryByteFlipped KillAtAnyMomentOfALife EveryTruncation " +
+	"MoveToADiskWithOtherSectors OverwrittenKeysTakeLittleSpace InspectEveryTruncation SalvageNamesWhatIsLost " +
+	"PowerLossWhileSettlingBehindABrokenClose FrozenViewsInAnyOrder InspectEveryByteFlipped " +
+	"DropOldestMakesRoomForLargerSegments ACopyEndsAtAHoleAnywhereInAFrame DamageBehindTheWindowIsFound"
 
 // detector runs tests under the race detector. By default, it sleeps for a second at each exit and
 // remaps its shadow memory for every large allocation.
@@ -92,8 +112,8 @@ var freshSeeds = steps(
 
 // upgradeTests and compatTests take further flags. They build the releases in .ci/releases.
 const (
-	upgradeTests = test + ". ./test/upgrade -tags upgrade -count=1 -timeout 800s -v"
-	compatTests  = test + "test/compat . -count=1 -parallel 4 -timeout 1500s $without_mounts"
+	upgradeTests = test + ". ./test/upgrade -tags upgrade -count=1 -timeout 800s -v" + inMemory
+	compatTests  = test + "test/compat . -count=1 -parallel 4 -timeout 1500s $without_mounts" + inMemory
 )
 
 // findMounts precedes compatTests.

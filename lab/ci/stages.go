@@ -2,7 +2,6 @@ package main
 
 import (
 	"slices"
-	"strings"
 	"time"
 )
 
@@ -114,20 +113,19 @@ func (t *tree) stages() []stage {
 var declared = []stage{
 	{
 		name: "tests", group: quick, limit: 20 * time.Minute,
-		code:   ". compress/zstd " + elsewhere + " !" + strings.ReplaceAll(scenarios, " ", " !"),
+		code:   core,
 		builds: theCommand,
 		command: steps(
 			"echo 'compiling; with empty caches it takes a minute'",
-			test+"cmd/btrlog "+
-				importPaths("lst test/e2e test/faults test/client internal/node examples/kv compress/zstd")+" "+
-				allBut(scenarios+" "+ownStages+" "+readTheTree)+inParallel+" -skip "+longTests,
+			test+"cmd/btrlog "+importPaths(core)+inParallel+" -skip "+heavyTests,
 		),
 	},
 
 	{
-		// Seeds and explorations run on the production build. The tests of lab/sim/explore
-		// cover the default world, so the command gets a tiny one. A test that needs the tag
-		// btrlog_mutants belongs in a file mutants_test.go, and has "Mutant" in its name.
+		// Seeds and explorations run on the production build. The tests cover the first 30 seeds
+		// and the explorer's default world, so the command gets the next seeds and a tiny world. A
+		// test that needs the tag btrlog_mutants belongs in a file mutants_test.go, and has
+		// "Mutant" in its name.
 		name: "sim", group: short, limit: 30 * time.Minute, lane: background,
 		code:   "lab/sim internal/protocol internal/archive",
 		builds: theCommand,
@@ -136,7 +134,7 @@ var declared = []stage{
 			lowest+buildSim,
 			lowest+"make build-mutants",
 			lowest+test+". ./lab/sim ./lab/sim/explore -vet=off -p 2 -timeout 60m",
-			lowest+"bin/btrlog-sim sim run --seeds ${SEEDS:-200} --from ${FROM:-1}",
+			lowest+"bin/btrlog-sim sim run --seeds ${SEEDS:-170} --from ${FROM:-31}",
 			lowest+"bin/btrlog-sim sim explore --nodes 2",
 			lowest+"bin/btrlog-mutants sim mutants | tee .cache/mutants.txt",
 			"export BTRLOG_MUTANTS_REPORT=$PWD/.cache/mutants.txt",
@@ -149,11 +147,6 @@ var declared = []stage{
 		needs:   []need{history},
 		paths:   "*.go *.h *go.mod *go.sum *go.work .ci/lint-new",
 		command: lowest + ".ci/lint-new",
-	},
-	{
-		name: "sequential", group: short, limit: 30 * time.Minute, lane: background,
-		code:    "lst",
-		command: lowest + test + ". ./lst -vet=off -timeout 60m -run " + longTests,
 	},
 	{
 		name: "linters", group: short, limit: 30 * time.Minute, lane: background,
@@ -204,10 +197,10 @@ var declared = []stage{
 
 	{
 		name: "scenarios", group: short, limit: 45 * time.Minute,
-		code:   theCommand + " internal/cli " + scenarios,
+		code:   product + " " + elsewhere,
 		builds: wholeCommand,
-		command: test + "cmd/btrlog ./internal/world . " + importPaths(scenarios+" internal/cli/...") + " ./..." +
-			inParallel,
+		command: test + "cmd/btrlog ./internal/world . " + importPaths(scenarios+" internal/cli/... compress/zstd") +
+			" ./... " + allBut(core+" "+scenarios+" "+ownStages+" "+readTheTree) + inParallel,
 	},
 	{
 		name: "demo", group: short, limit: 10 * time.Minute,
@@ -229,6 +222,11 @@ var declared = []stage{
 		command: steps(findMounts, compatTests+" ${COMPAT:-}"),
 	},
 
+	{
+		name: "engine", group: short, limit: 30 * time.Minute, lane: paired,
+		code:    "lst",
+		command: test + ". ./lst -vet=off -timeout 60m -run " + heavyTests,
+	},
 	{
 		name: "units", group: short, limit: 20 * time.Minute, lane: paired,
 		code: withServers,

@@ -162,6 +162,19 @@ func TestShortFormsNameTestsThatExist(t *testing.T) {
 	}
 }
 
+// "make test" skips the heavy tests in all its packages, and the stage "engine" runs only lst's.
+func TestTheHeavyTestsAreTheEngines(t *testing.T) {
+	code := checkout(t)
+	for name := range strings.FieldsSeq(sequentialTests + " " + modelsAndFaults) {
+		for dir := range strings.FieldsSeq(core) {
+			found := slices.ContainsFunc(code.packages[dir].tests, func(f testFunc) bool { return f.name == "Test"+name })
+			if found != (dir == "lst") {
+				t.Errorf("Test%s must be a test of lst alone, but in %s it exists: %t", name, dir, found)
+			}
+		}
+	}
+}
+
 // recipesOf returns a stage's command, and what the Makefile runs for the targets in it.
 func recipesOf(t *testing.T, s stage) string {
 	recipes := s.command

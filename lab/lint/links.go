@@ -13,7 +13,7 @@ var (
 	markdownLink = regexp.MustCompile(`\]\(([^()\s]+)\)`)
 	inlineCode   = regexp.MustCompile("`[^`]*`")
 	// pagePath matches a page of the manual as errors, help texts and alerts name it.
-	pagePath = regexp.MustCompile(`\bdocs/[\w/-]+\.md(?:#[\w-]+)?`)
+	pagePath = regexp.MustCompile(`\b(?:docs|integrations|bindings|lst|test)/[\w/-]+\.md(?:#[\w-]+)?`)
 	heading  = regexp.MustCompile(`^#+ (.*)`)
 	// notInAnchor matches what the hosts of repositories drop from a heading to make its anchor.
 	notInAnchor = regexp.MustCompile(`\]\([^()]*\)|[^\pL\pN_ -]`)

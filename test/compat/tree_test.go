@@ -46,7 +46,7 @@ func buildTrees() error {
 		return err
 	}
 	head = &tree{name: "this checkout", src: root}
-	if head.btrlog, err = build.Binary(build.Options{Tags: build.Volumes}); err != nil {
+	if head.btrlog, err = build.Binary(build.Options{Tags: build.Full}); err != nil {
 		return err
 	}
 	list, err := build.Releases()

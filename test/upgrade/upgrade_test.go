@@ -25,7 +25,7 @@ func TestMain(m *testing.M) {
 // programs returns the commands of the last release and of this checkout.
 func programs(t *testing.T) (old, current string) {
 	old, err1 := build.LastRelease()
-	current, err2 := build.Program(build.NoClouds)
+	current, err2 := build.Program(build.Full)
 	check(t, errors.Join(err1, err2))
 	return old, current
 }

@@ -40,7 +40,8 @@ func Program(tags string) (string, error) {
 // Binary builds a program and returns its path. Every user may run it.
 func Binary(o Options) (string, error) {
 	return once(fmt.Sprintf("%q", o), func(path string) (err error) {
-		if o.Source == "" {
+		isOurs := o.Source == ""
+		if isOurs {
 			if o.Source, err = Root(); err != nil {
 				return err
 			}
@@ -58,8 +59,29 @@ func Binary(o Options) (string, error) {
 			o.Flags...)
 		cmd := exec.Command("go", append(args, "-o", path, cmp.Or(o.Target, "."))...)
 		cmd.Env = append(append(os.Environ(), "CGO_ENABLED=0", "GOWORK="+workspace), o.Env...)
-		return run(cmd)
+		if !isOurs || o.Module != "" || o.Target != "" || len(o.Flags)+len(o.Env) > 0 {
+			return run(cmd)
+		}
+		return runWithCopy(cmd, path, filepath.Join(o.Source, ".cache/programs", "btrlog-"+o.Tags))
 	})
+}
+
+// runWithCopy runs a build whose result is path, and keeps a copy for the next process. Go caches
+// no programs, but it links nothing if the file that it would write is up to date. If the copy
+// fails, that only costs time.
+func runWithCopy(build *exec.Cmd, path, kept string) error {
+	if run(exec.Command("cp", kept, path)) != nil {
+		_ = os.Remove(path) // Go would take a part of the program for the whole
+	}
+	if err := run(build); err != nil {
+		return err
+	}
+	next := fmt.Sprint(kept, ".", os.Getpid())
+	if os.MkdirAll(filepath.Dir(kept), 0o755) != nil || run(exec.Command("cp", path, next)) != nil ||
+		os.Rename(next, kept) != nil {
+		_ = os.Remove(next)
+	}
+	return nil
 }
 
 // Must returns the result of a build, or ends the test.

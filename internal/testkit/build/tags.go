@@ -13,7 +13,6 @@ var tagsFile string
 var (
 	Full      = tagSet("TAGS_FULL")
 	OnlyS3    = tagSet("TAGS_ONLY_S3")
-	Volumes   = tagSet("TAGS_VOLUMES")
 	NoClouds  = tagSet("TAGS_NO_CLOUDS")
 	OnlyKafka = tagSet("TAGS_ONLY_KAFKA")
 	Small     = tagSet("TAGS_SMALL")
