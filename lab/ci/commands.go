@@ -41,13 +41,13 @@ func allBut(dirs string) string {
 // only returns the pattern for exactly these tests, whose names lack the word "Test".
 func only(tests string) string { return "'^Test(" + strings.ReplaceAll(tests, " ", "|") + ")$'" }
 
-// inMemory puts the temporary files of tests on tmpfs, unless they are about disks.
-const inMemory = ` -exec "'$PWD/.ci/in-memory'"`
+// thrifty runs tests with more memory and less CPU time; the script says how.
+const thrifty = ` -exec "'$PWD/.ci/thrifty'"`
 
 // inParallel has the flags of the product's tests. Those run in the command's workspace, which has
 // the main module too, so one "go test" keeps all cores busy. Most cluster tests wait more than
 // they compute, so several run at a time. The lists of packages begin with the slowest.
-const inParallel = " -vet=off -tags $TAGS_FULL -p 6 -parallel 4 -timeout 60m" + inMemory
+const inParallel = " -vet=off -tags $TAGS_FULL -p 6 -parallel 4 -timeout 60m" + thrifty
 
 // core has the packages of "make test": the engine, the path of an append from the client through
 // the protocol and the node to the archive, and the command from end to end.
@@ -86,7 +86,8 @@ const modelsAndFaults = "AFlippedBitInTheLastWriteIsDamage Model ModelOfRefresh 
 	"SalvageAfterAnyLife LossOfUnknownExtentIsRare EveryByteFlipped KillAtAnyMomentOfALife EveryTruncation " +
 	"MoveToADiskWithOtherSectors OverwrittenKeysTakeLittleSpace InspectEveryTruncation SalvageNamesWhatIsLost " +
 	"PowerLossWhileSettlingBehindABrokenClose FrozenViewsInAnyOrder InspectEveryByteFlipped " +
-	"DropOldestMakesRoomForLargerSegments ACopyEndsAtAHoleAnywhereInAFrame DamageBehindTheWindowIsFound"
+	"DropOldestMakesRoomForLargerSegments ACopyEndsAtAHoleAnywhereInAFrame DamageBehindTheWindowIsFound " +
+	"PowerLossWhileTheKeeperFills FullStoreKeepsRoomForTheLastTrim FullStoreIsFreedSegmentBySegment"
 
 // detector runs tests under the race detector. By default, it sleeps for a second at each exit and
 // remaps its shadow memory for every large allocation.
@@ -112,8 +113,8 @@ var freshSeeds = steps(
 
 // upgradeTests and compatTests take further flags. They build the releases in .ci/releases.
 const (
-	upgradeTests = test + ". ./test/upgrade -tags upgrade -count=1 -timeout 800s -v" + inMemory
-	compatTests  = test + "test/compat . -count=1 -parallel 4 -timeout 1500s $without_mounts" + inMemory
+	upgradeTests = test + ". ./test/upgrade -tags upgrade -count=1 -timeout 800s -v" + thrifty
+	compatTests  = test + "test/compat . -count=1 -parallel 4 -timeout 1500s $without_mounts" + thrifty
 )
 
 // findMounts precedes compatTests.

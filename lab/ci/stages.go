@@ -133,13 +133,13 @@ var declared = []stage{
 		command: steps(
 			lowest+buildSim,
 			lowest+"make build-mutants",
-			lowest+test+". ./lab/sim ./lab/sim/explore -vet=off -p 2 -timeout 60m",
+			lowest+test+". ./lab/sim ./lab/sim/explore -vet=off -p 2 -timeout 60m"+thrifty,
 			lowest+"bin/btrlog-sim sim run --seeds ${SEEDS:-170} --from ${FROM:-31}",
 			lowest+"bin/btrlog-sim sim explore --nodes 2",
 			lowest+"bin/btrlog-mutants sim mutants | tee .cache/mutants.txt",
 			"export BTRLOG_MUTANTS_REPORT=$PWD/.cache/mutants.txt",
 			lowest+test+". $(find ./internal -name mutants_test.go -exec dirname {} \\;) "+
-				"-vet=off -p 2 -timeout 60m -tags btrlog_mutants -run Mutant",
+				"-vet=off -p 2 -timeout 60m -tags btrlog_mutants -run Mutant"+thrifty,
 		),
 	},
 	{
@@ -225,7 +225,7 @@ var declared = []stage{
 	{
 		name: "engine", group: short, limit: 30 * time.Minute, lane: paired,
 		code:    "lst",
-		command: test + ". ./lst -vet=off -timeout 60m -run " + heavyTests,
+		command: test + ". ./lst -vet=off -timeout 60m -run " + heavyTests + thrifty,
 	},
 	{
 		name: "units", group: short, limit: 20 * time.Minute, lane: paired,
@@ -238,7 +238,7 @@ var declared = []stage{
 		name: "tree", group: short, limit: 15 * time.Minute, lane: paired,
 		code:    "lab/ci lab/mutate internal/testkit/recipe",
 		paths:   ".",
-		command: test + ". " + importPaths(readTheTree) + " -vet=off",
+		command: test + ". " + importPaths(readTheTree) + " -vet=off" + thrifty,
 	},
 	{
 		name: "lint", group: short, limit: 5 * time.Minute, lane: paired,

@@ -26,7 +26,10 @@ import (
 // settings, which could point to a real cluster. Nodes accept what a test's machine may have:
 // they all run on it, and its temporary directory may be in memory.
 func Environ(more ...string) []string {
-	env := slices.DeleteFunc(os.Environ(), func(e string) bool { return strings.HasPrefix(e, "BTRLOG_") })
+	env := slices.DeleteFunc(os.Environ(), func(e string) bool {
+		// .ci/thrifty sets GOGC for the tests themselves, and programs must run as users run them.
+		return strings.HasPrefix(e, "BTRLOG_") || strings.HasPrefix(e, "GOGC=")
+	})
 	return append(append(env, "BTRLOG_CONFIG=/dev/null", AcceptUnsafe), more...)
 }
 
