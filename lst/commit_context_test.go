@@ -119,29 +119,3 @@ func TestCommitContextDoesNotAllocate(t *testing.T) {
 		t.Fatalf("%.2f allocations per commit", n)
 	}
 }
-
-func BenchmarkCommitContext(b *testing.B) {
-	ctx, cancel := context.WithCancel(context.Background())
-	defer cancel()
-	for _, c := range []struct {
-		name string
-		ctx  context.Context
-	}{{"never-ends", context.Background()}, {"can-end", ctx}} {
-		b.Run(c.name, func(b *testing.B) {
-			s, _, err := Open(b.TempDir(), Options{})
-			if err != nil {
-				b.Fatal(err)
-			}
-			defer s.Close()
-			var batch Batch
-			msg := make([]byte, 100)
-			for seq := uint64(0); b.Loop(); seq++ {
-				batch.Reset()
-				batch.Append(sid(1), seq, msg)
-				if _, err := s.CommitContext(c.ctx, &batch, Acknowledged); err != nil {
-					b.Fatal(err)
-				}
-			}
-		})
-	}
-}

@@ -202,28 +202,6 @@ func lsns(t *testing.T, log []byte, kind error) (all []pgwal.LSN) {
 	return all
 }
 
-func BenchmarkReader(b *testing.B) {
-	log, err := pgwal.Sample()
-	if err != nil {
-		b.Fatal(err)
-	}
-	stream, err := io.ReadAll(log)
-	if err != nil {
-		b.Fatal(err)
-	}
-	b.SetBytes(int64(len(stream)))
-	b.ReportAllocs()
-	for b.Loop() {
-		r, err := pgwal.Open(bytes.NewReader(stream))
-		for err == nil {
-			_, err = r.Next()
-		}
-		if err != io.EOF {
-			b.Fatal(err)
-		}
-	}
-}
-
 func Example() {
 	log, err := pgwal.Sample()
 	if err != nil {

@@ -27,32 +27,3 @@ func TestFoldHistory(t *testing.T) {
 		}
 	}
 }
-
-// BenchmarkLogRecord measures a record with a thousand history entries. An open decodes the record
-// once and encodes it twice.
-func BenchmarkLogRecord(b *testing.B) {
-	r := sampleRecord()
-	r.Epoch, r.History = 2000, nil
-	for i := range 1000 {
-		r.History = append(r.History, protocol.HistoryEntry{Epoch: protocol.Epoch(i + 1), Start: protocol.LSN(4*i + 1)})
-	}
-	body, err := r.encode()
-	if err != nil {
-		b.Fatal(err)
-	}
-	b.Run("encode", func(b *testing.B) {
-		for b.Loop() {
-			if _, err := r.encode(); err != nil {
-				b.Fatal(err)
-			}
-		}
-	})
-	b.Run("decode", func(b *testing.B) {
-		for b.Loop() {
-			var back LogRecord
-			if err := back.decode(body); err != nil {
-				b.Fatal(err)
-			}
-		}
-	})
-}

@@ -59,8 +59,8 @@ const core = "lst test/e2e test/client internal/node internal/archive internal/p
 const scenarios = "test/faults test/store integrations/mirror test/heal test/timed test/scale test/security " +
 	"test/gate test/acktrace"
 
-// readTheTree has the packages whose tests read the whole checkout. Within "scenarios", they would make
-// any change repeat it.
+// readTheTree has the packages whose tests read the whole checkout. Within "scenarios", they would
+// make any change repeat it.
 const readTheTree = "lab/ci lab/mutate internal/testkit/recipe lab/lint/vulnerabilities"
 
 // ownStages has the packages of the stages "lint" and "sim".

@@ -167,7 +167,8 @@ func TestTheHeavyTestsAreTheEngines(t *testing.T) {
 	code := checkout(t)
 	for name := range strings.FieldsSeq(sequentialTests + " " + modelsAndFaults) {
 		for dir := range strings.FieldsSeq(core) {
-			found := slices.ContainsFunc(code.packages[dir].tests, func(f testFunc) bool { return f.name == "Test"+name })
+			tests := code.packages[dir].tests
+			found := slices.ContainsFunc(tests, func(f testFunc) bool { return f.name == "Test"+name })
 			if found != (dir == "lst") {
 				t.Errorf("Test%s must be a test of lst alone, but in %s it exists: %t", name, dir, found)
 			}
@@ -206,7 +207,7 @@ func TestWhatARecipeUsesIsAnInput(t *testing.T) {
 func TestTheShortTierGivesItsTestsASecondRun(t *testing.T) {
 	for _, s := range inGroups(checkout(t).stages(), quick, short) {
 		for line := range strings.Lines(recipesOf(t, s)) {
-			if strings.Contains(line, "go test") && !strings.Contains(line, "-bench") {
+			if strings.Contains(line, "go test") {
 				t.Errorf("stage %s should use .ci/checks test in: %s", s.name, line)
 			}
 		}

@@ -238,24 +238,3 @@ func FuzzParseKeys(f *testing.F) {
 		}
 	})
 }
-
-func BenchmarkRecord(b *testing.B) {
-	ring := NewRing(NewKeys(time.Now()))
-	e, d := ring.Encrypter(Records(1)), ring.Decrypter(Records(1))
-	for _, size := range []int{128, 1 << 10, 8 << 10, 128 << 10} {
-		plain := make([]byte, size)
-		stored := e.Append(nil, 1, 0, plain)
-		b.Run(fmt.Sprint("encrypt/", size), func(b *testing.B) {
-			b.ReportAllocs()
-			for b.Loop() {
-				stored = e.Append(stored[:0], 1, 0, plain)
-			}
-		})
-		b.Run(fmt.Sprint("decrypt/", size), func(b *testing.B) {
-			b.ReportAllocs()
-			for b.Loop() {
-				must(d.Append(plain[:0], 1, 0, stored))
-			}
-		})
-	}
-}

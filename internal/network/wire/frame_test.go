@@ -7,7 +7,6 @@ import (
 	"io"
 	"reflect"
 	"runtime"
-	"strconv"
 	"testing"
 	"testing/iotest"
 
@@ -210,40 +209,4 @@ func FuzzDecode(f *testing.F) {
 			t.Errorf("%v\n got %s\nwant %s", err, show(again), show(ms))
 		}
 	})
-}
-
-func BenchmarkAppendToThreeNodes(b *testing.B) {
-	for _, size := range []int{100, 1300, 60000} {
-		b.Run(strconv.Itoa(size), func(b *testing.B) {
-			a := *samples()[2].(*protocol.Append)
-			a.Count, a.Block = 1, protocol.AppendRecord(nil, make([]byte, size), false)
-			var w Writer
-			buf := make([]byte, MaxDatagramBytes)
-			b.ReportAllocs()
-			for b.Loop() {
-				w.Reset(buf, MaxDatagramBytes, testCluster, 0)
-				if err := w.Append(&a); err != nil {
-					b.Fatal(err)
-				}
-				for inc := protocol.Incarnation(1); inc <= 3; inc++ {
-					w.Head(inc)
-				}
-			}
-		})
-	}
-}
-
-func BenchmarkDecodeAppend(b *testing.B) {
-	packet := encode(b, samples()[2])
-	var r Reader
-	var a protocol.Append
-	b.ReportAllocs()
-	for b.Loop() {
-		if err := r.Reset(packet, testCluster); err != nil || !r.Next() {
-			b.Fatal(err)
-		}
-		if err := r.Append(&a); err != nil {
-			b.Fatal(err)
-		}
-	}
 }

@@ -36,50 +36,17 @@ import (
 
 // Child runs this process in a role that the subcommand starts, if args names one.
 func Child(args []string) (mine bool, err error) {
-	if len(args) != 6 || args[0] != clientRole {
+	if len(args) != 3 || args[0] != clientRole {
 		return false, nil
 	}
-	return true, productClient(context.Background(), args[1], args[2], args[3], args[4], args[5])
-}
-
-// variants are the values of -variant.
-type variants []variant
-
-// variant is one way to run the product.
-type variant struct {
-	name           string
-	binary, client string // others than the default ones
-	flags          []string
-	secure         bool // nodes and client have credentials
-}
-
-func (v *variants) String() string { return "" }
-
-func (v *variants) Set(text string) error {
-	words := strings.Fields(text)
-	if len(words) == 0 {
-		return fmt.Errorf("a variant has a name")
-	}
-	one := variant{name: words[0]}
-	for _, w := range words[1:] {
-		if file, ok := strings.CutPrefix(w, "binary="); ok {
-			one.binary = file
-		} else if file, ok := strings.CutPrefix(w, "client="); ok {
-			one.client = file
-		} else {
-			one.flags = append(one.flags, w)
-		}
-	}
-	*v = append(*v, one)
-	return nil
+	return true, productClient(context.Background(), args[1], args[2])
 }
 
 type options struct {
 	binary, tmpfs, disk, scenarios, out string
-	blocks, rounds, depth               int
+	blocks, rounds                      int
 	sizes                               []int
 	secure                              bool
-	variants                            variants
 	work                                string // for programs that are built
 	floorC                              string // empty: no compiler
 }
@@ -94,18 +61,12 @@ func Main(args []string) error {
 	f.StringVar(&o.tmpfs, "tmpfs", "/dev/shm", "directory on a tmpfs")
 	f.StringVar(&o.disk, "disk", "",
 		"directory on the disk that is measured (default: the directory for temporary files)")
-	f.StringVar(&o.scenarios, "scenarios", "tmpfs3,disk3,disk1",
-		"comma-separated scenarios (device and node count): tmpfs3, tmpfs1, disk3, disk1")
+	f.StringVar(&o.scenarios, "scenarios", "disk3,tmpfs3", "comma-separated scenarios: disk3, tmpfs3")
 	sizes := f.String("sizes", strconv.Itoa(smallBytes), "comma-separated sizes of records, in bytes")
 	f.BoolVar(&o.secure, "secure", false, "also compare records of 128 bytes with and without credentials")
 	f.IntVar(&o.blocks, "blocks", 24, "number of blocks per system; tail latencies need at least 20")
 	f.IntVar(&o.rounds, "rounds", 1000, "appends per block on tmpfs; a disk gets a third as many")
-	f.IntVar(&o.depth, "depth", 1, "appends in flight; above 1, the times are intervals between commits and can be "+
-		"compared between variants but not with the floor")
 	f.StringVar(&o.out, "json", "", "output file for the JSON results; - prints JSON instead of the tables")
-	f.Var(&o.variants, "variant", "name and node flags of a BtrLog variant, such as \"spinning --spin 50us\"; "+
-		"binary=FILE and client=FILE select other builds of btrlog and of this program; may be repeated (default: "+
-		"one variant without flags)")
 	mtu := network.Flag(f)
 	if err := f.Parse(args); err != nil {
 		return err
@@ -113,18 +74,12 @@ func Main(args []string) error {
 	if err := network.Enter(*mtu); err != nil {
 		return err
 	}
-	if len(o.variants) == 0 {
-		o.variants = variants{{name: "btrlog"}}
-	}
 	for text := range strings.SplitSeq(*sizes, ",") {
 		size, err := strconv.Atoi(text)
 		if err != nil || size < 1 || !floor.Stream.Carries(size) {
 			return fmt.Errorf("-sizes: %q is no size that the floor can carry", text)
 		}
 		o.sizes = append(o.sizes, size)
-	}
-	if o.depth < 1 || o.depth > 1024 {
-		return fmt.Errorf("%d appends in flight; 1 to 1024 are possible", o.depth)
 	}
 	if o.blocks < 1 || o.rounds < 30 {
 		return fmt.Errorf("%d blocks of %d rounds; at least 1 of 30 are needed", o.blocks, o.rounds)

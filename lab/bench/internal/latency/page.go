@@ -8,7 +8,7 @@ import (
 	"github.com/btrlog/btrlog/lab/rig/stats"
 )
 
-// save hands the results of the first variant to the page.
+// save hands the results to the page.
 func (r *result) save() error {
 	var rows stats.Rows
 	times := stats.NewTable("nodes\tbytes\tp50\tp99\tthe floor's p50\trelative p50\ttarget")

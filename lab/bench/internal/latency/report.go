@@ -24,19 +24,15 @@ const (
 	secureName   = "with credentials"
 )
 
-// scenario is a device and a number of nodes.
+const nodes, quorum = 3, 2
+
+// scenario is the device of the nodes.
 type scenario struct {
-	name          string
-	tmpfs         bool
-	nodes, quorum int
+	name  string
+	tmpfs bool
 }
 
-var scenarios = []scenario{
-	{"tmpfs3", true, 3, 2},
-	{"tmpfs1", true, 1, 1},
-	{"disk3", false, 3, 2},
-	{"disk1", false, 1, 1},
-}
+var scenarios = []scenario{{"tmpfs3", true}, {"disk3", false}}
 
 // block is the result of one subject's turn. The CPU times are per round.
 type block struct {
@@ -61,10 +57,10 @@ type scenarioResult struct {
 	Rounds   int    `json:"most_rounds_in_a_block"`
 	Samples  int    `json:"samples"` // of all subjects and blocks
 	Rows     []row  `json:"rows"`
-	// Floor and Product are the indexes in Rows of the floor that counts and of the first variant.
+	// Floor and Product are the indexes in Rows of the floor that counts and of BtrLog.
 	Floor   int `json:"floor_row"`
 	Product int `json:"product_row"`
-	// Credentials divides the p50 with credentials by that of the first variant.
+	// Credentials divides the p50 with credentials by that without.
 	Credentials *stats.Ratio `json:"p50_with_credentials,omitempty"`
 }
 
@@ -139,31 +135,25 @@ func (o *options) scenario(ctx context.Context, sc scenario, bytes int, r *resul
 	}
 	withC := o.floorC != "" && bytes == smallBytes
 	if withC {
-		f, fail := floor.StartC(o.floorC, dir, sc.nodes, sc.quorum)
+		f, fail := floor.StartC(o.floorC, dir, nodes, quorum)
 		err = begin(floorSubject(floorCName, f, fail))
 	}
 	firstFloor := len(subjects)
 	if err == nil && floor.Datagrams.Carries(bytes) {
-		f, fail := floor.Start(dir, floor.Datagrams, sc.nodes, sc.quorum)
+		f, fail := floor.Start(dir, floor.Datagrams, nodes, quorum)
 		err = begin(floorSubject(floorGoName, f, fail))
 	}
 	if err == nil && bytes > smallBytes {
-		f, fail := floor.Start(dir, floor.Stream, sc.nodes, sc.quorum)
+		f, fail := floor.Start(dir, floor.Stream, nodes, quorum)
 		err = begin(floorSubject(floorTCPName, f, fail))
 	}
 	product := len(subjects)
-	variants := slices.Clone(o.variants)
-	withCredentials := o.secure && bytes == smallBytes
-	if withCredentials {
-		secure := variants[0]
-		secure.name = secureName
-		secure.secure = true
-		variants = append(variants, secure)
+	if err == nil {
+		err = begin(o.product(ctx, "btrlog", dir))
 	}
-	for _, v := range variants {
-		if err == nil {
-			err = begin(o.product(ctx, sc, v, dir))
-		}
+	withCredentials := o.secure && bytes == smallBytes
+	if err == nil && withCredentials {
+		err = begin(o.product(ctx, secureName, dir))
 	}
 	if err != nil {
 		return nil, err
@@ -184,8 +174,8 @@ func (o *options) scenario(ctx context.Context, sc scenario, bytes int, r *resul
 	out := &scenarioResult{
 		Scenario: sc.name,
 		Device:   device,
-		Nodes:    sc.nodes,
-		Quorum:   sc.quorum,
+		Nodes:    nodes,
+		Quorum:   quorum,
 		Bytes:    bytes,
 		Rounds:   rounds,
 		Samples:  samples,

@@ -1,13 +1,11 @@
 package latency
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"log/slog"
 	"os"
-	"strconv"
 	"time"
 
 	"github.com/btrlog/btrlog"
@@ -25,15 +23,8 @@ const smallBytes = 128
 // faults of the nodes' new caches.
 const warmBytes = 64 << 20
 
-// productClient appends records through the public client, and keeps the given number (depth) in
-// flight. A round lasts from one commit to the next.
-func productClient(ctx context.Context, store, nodes, quorum, depth, credentials string) error {
-	n, err1 := strconv.Atoi(nodes)
-	q, err2 := strconv.Atoi(quorum)
-	d, err3 := strconv.Atoi(depth)
-	if err := errors.Join(err1, err2, err3); err != nil {
-		return err
-	}
+// productClient appends records through the public client, one at a time.
+func productClient(ctx context.Context, store, credentials string) error {
 	c, err := btrlog.Connect(ctx, btrlog.Config{
 		StoreURL:    store,
 		Opener:      "latency",
@@ -45,7 +36,7 @@ func productClient(ctx context.Context, store, nodes, quorum, depth, credentials
 	}
 	defer c.Close()
 	const log = cluster.Tenant + ".wal"
-	if _, err := c.Create(ctx, log, btrlog.LogOptions{Replicas: n, WriteQuorum: q}); err != nil {
+	if _, err := c.Create(ctx, log, btrlog.LogOptions{Replicas: nodes, WriteQuorum: quorum}); err != nil {
 		return err
 	}
 	w, err := c.OpenWriter(ctx, log, btrlog.WriterOptions{})
@@ -65,10 +56,10 @@ func productClient(ctx context.Context, store, nodes, quorum, depth, credentials
 	}
 	one := func() error {
 		lsn, err := w.Append(ctx, record)
-		if err != nil || lsn < btrlog.LSN(d) {
+		if err != nil {
 			return err
 		}
-		return w.Sync(ctx, lsn-btrlog.LSN(d-1))
+		return w.Sync(ctx, lsn)
 	}
 	return errors.Join(floor.Rounds(prepare, one), w.Close(context.WithoutCancel(ctx)))
 }
@@ -110,17 +101,14 @@ func floorSubject(name string, f *floor.Floor, err error) (*subject, error) {
 	}, nil
 }
 
-func (o *options) product(ctx context.Context, sc scenario, v variant, dir string) (*subject, error) {
-	s := &subject{name: v.name}
-	binary := cmp.Or(v.binary, o.binary)
-	c, err := cluster.Start(cluster.Config{Binary: binary, Dir: dir, Nodes: sc.nodes, Flags: v.flags, Secure: v.secure})
+func (o *options) product(ctx context.Context, name, dir string) (*subject, error) {
+	s := &subject{name: name}
+	c, err := cluster.Start(cluster.Config{Binary: o.binary, Dir: dir, Nodes: nodes, Secure: name == secureName})
 	if err != nil {
 		return s, err
 	}
 	s.servers, s.stops = c.Pids(), []func(){c.Close} // the caller removes dir
-	cmd := load.Self(ctx, clientRole, c.StoreURL(), fmt.Sprint(sc.nodes), fmt.Sprint(sc.quorum), fmt.Sprint(o.depth),
-		c.Credentials)
-	cmd.Path = cmp.Or(v.client, cmd.Path)
+	cmd := load.Self(ctx, clientRole, c.StoreURL(), c.Credentials)
 	if s.client, _, err = load.StartReady(cmd); err == nil {
 		s.stops = append(s.stops, s.client.Stop)
 	}
