@@ -270,6 +270,15 @@ func (c *Catalog) pause(ctx context.Context, n int) error {
 	return c.cfg.Sleep(ctx, d)
 }
 
+// lastFailure returns the error to report for a read that was repeated. An attempt that the end of
+// ctx has cut short says nothing about the store, so the one before it counts.
+func lastFailure(ctx context.Context, earlier, err error) error {
+	if ctx.Err() != nil && earlier != nil {
+		return earlier
+	}
+	return err
+}
+
 // CheckName validates a log name or a node id. A valid name has 1 to 128 bytes from [A-Za-z0-9._-],
 // and begins and ends with a letter or digit.
 func CheckName(name string) error {

@@ -87,13 +87,15 @@ func (c *Catalog) namesAndOthers(
 
 // listPage lists one page, with retries.
 func (c *Catalog) listPage(ctx context.Context, w operation, prefix, after string, limit int) (objstore.Page, error) {
+	var failure error
 	for try := 1; ; try++ {
 		page, err := c.readPage(ctx, prefix, after, limit)
 		if err == nil {
 			return page, nil
 		}
+		failure = lastFailure(ctx, failure, err)
 		if !objstore.Retryable(err) || ctx.Err() != nil || try >= maxAttempts || c.pause(ctx, try) != nil {
-			return objstore.Page{}, w.err(ErrUnavailable, err)
+			return objstore.Page{}, w.err(ErrUnavailable, failure)
 		}
 	}
 }

@@ -47,6 +47,7 @@ var errGivenUp = errors.New("gave up after too many tries")
 func load[T any, P recordOf[T]](
 	ctx context.Context, c *Catalog, w operation, key string,
 ) (v Versioned[T], ok bool, err error) {
+	var failure error
 	for try := 1; ; try++ {
 		read, err := c.readObject(ctx, key, P(&v.Record).limit())
 		if err == nil {
@@ -60,6 +61,7 @@ func load[T any, P recordOf[T]](
 			}
 			return v, true, nil
 		}
+		failure = lastFailure(ctx, failure, err)
 		switch {
 		case errors.Is(err, objstore.ErrNotFound):
 			return v, false, nil
@@ -68,7 +70,7 @@ func load[T any, P recordOf[T]](
 		case c.scans && isDenial(err):
 			return v, false, c.explainDenial(ctx, w, err)
 		case !objstore.Retryable(err) || ctx.Err() != nil || try == maxAttempts:
-			return v, false, w.err(ErrUnavailable, err)
+			return v, false, w.err(ErrUnavailable, failure)
 		}
 		if c.pause(ctx, try) != nil {
 			return v, false, w.err(ErrUnavailable, err)

@@ -1,6 +1,7 @@
 package survey
 
 import (
+	"context"
 	"errors"
 	"math/rand/v2"
 	"strings"
@@ -8,24 +9,30 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/btrlog/btrlog/internal/base/retry"
 	"github.com/btrlog/btrlog/internal/meta"
 	"github.com/btrlog/btrlog/objstore/faulty"
 	"github.com/btrlog/btrlog/objstore/memory"
 )
 
-// The limit ends the survey between two attempts, when the store has long said what is wrong.
+// When the limit ends the survey, the store has long said what is wrong.
 func TestASurveyThatTimesOutKeepsTheStoresError(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		store := faulty.New(memory.New(memory.Options{}), faulty.Config{})
-		store.Add(faulty.Rule{Fault: faulty.Unavailable})
-		catalog, err := meta.New(store, meta.Config{Now: time.Now, Random: rand.Uint64})
-		if err != nil {
-			t.Fatal(err)
-		}
-		_, err = Take(t.Context(), Config{Catalog: catalog, Timeout: 100 * time.Millisecond})
-		if !errors.Is(err, meta.ErrUnavailable) || !strings.Contains(err.Error(), "no log for 100ms") ||
-			!strings.Contains(err.Error(), "injected fault") {
-			t.Errorf("the survey ended with %v", err)
-		}
-	})
+	delays := map[string]time.Duration{"between two attempts": 0, "in an attempt": 60 * time.Millisecond}
+	for when, delay := range delays {
+		synctest.Test(t, func(t *testing.T) {
+			store := faulty.New(memory.New(memory.Options{}), faulty.Config{
+				Delay: func(ctx context.Context, _ faulty.Op, _ string) error { return retry.Sleep(ctx, delay) },
+			})
+			store.Add(faulty.Rule{Fault: faulty.Unavailable})
+			catalog, err := meta.New(store, meta.Config{Now: time.Now, Random: rand.Uint64})
+			if err != nil {
+				t.Fatal(err)
+			}
+			_, err = Take(t.Context(), Config{Catalog: catalog, Timeout: 100 * time.Millisecond})
+			if !errors.Is(err, meta.ErrUnavailable) || !strings.Contains(err.Error(), "no log for 100ms") ||
+				!strings.Contains(err.Error(), "injected fault") {
+				t.Errorf("%s, the survey ended with %v", when, err)
+			}
+		})
+	}
 }
