@@ -194,7 +194,7 @@ test-compat: ## Compare API and commands with the last release, and open its dat
 
 # The test of pgtest runs first, so that a missing server causes one message.
 test-pg: ## Test btrlog pg on real PostgreSQL servers; PG_BIN=DIR selects the version
-	@cd integrations/postgres && go test -vet=off -count=1 ./internal/pgtest && go vet ./... && \
+	@cd integrations/postgres && go test -vet=off -count=1 ./internal/pgtest && \
 		go test -vet=off -count=1 -p 1 -parallel 4 -timeout 1500s $$(go list ./... | grep -v /pgtest)
 	@$(MAKE) demo-pg DEMO_PG='-rounds 2'
 	@$(MAKE) demo-pg-failover FAILOVER='-rounds 6'

@@ -104,10 +104,10 @@ const buildSim = "go build -C cmd/btrlog -tags $TAGS_SMALL -o ../../bin/btrlog-s
 var freshSeeds = steps(
 	"export SECOND_RUN=0 BTRLOG_SEED=${BTRLOG_SEED:-$(date +%s)}",
 	"echo BTRLOG_SEED=$BTRLOG_SEED",
-	test+"cmd/btrlog "+importPaths("internal/archive")+" -vet=off",
+	test+"cmd/btrlog "+importPaths("internal/archive")+" -vet=off"+thrifty,
 	test+"cmd/btrlog "+importPaths("compress/zstd internal/meta internal/network/wire test/e2e test/faults")+
 		" -vet=off -timeout 30m -run "+
-		only("Codec RaceOfOpeners RandomMessages KilledAtStoreRequests TakeoversUnderNodeFailures"),
+		only("Codec RaceOfOpeners RandomMessages KilledAtStoreRequests TakeoversUnderNodeFailures")+thrifty,
 	".ci/world -run '^TestSweeps$' -sweeps 100 -from $BTRLOG_SEED",
 )
 
