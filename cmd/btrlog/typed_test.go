@@ -153,11 +153,12 @@ func TestNodeFindsItsDirectory(t *testing.T) {
 		{"# settings\rnode.dir = " + data + "\r", "", "btrlog-node"},
 		{"", data + "\r", "data\r"},
 		{"", data + " ", "data "},
+		{"", `"data"`, `"data"`},
 	} {
 		start := func() result { return n.start(store+c.conf, "BTRLOG_NODE_DIR="+c.env) }
 		n.same(c.conf+c.env, first, start())
 		n.rename("data", c.literal)
-		bad(t, start(), 2, "holds data", "Move the data there", "full path")
+		bad(t, start(), 2, "holds data", "Move the data there", "as it is quoted here")
 		if _, err := os.Stat(data); err == nil {
 			t.Fatalf("%q: the refused node has made %s", c.literal, data)
 		}

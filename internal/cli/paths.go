@@ -65,13 +65,14 @@ func SettlePath(flag string, r reading) (string, error) {
 		return meant, nil
 	case err != nil:
 		return "", Usagef("%s: %q holds data, but the value does not name it; nothing was changed. Give its full "+
-			"path in double quotes", r.from.Place, Absolute(r.literal))
+			"path, in the configuration file as it is quoted here", r.from.Place, Absolute(r.literal))
 	case inUse(meant):
 		return "", Usagef("%s: both %q and %q hold data; nothing was changed. Give the full path of the right one, "+
 			"and move the other away", r.from.Place, Absolute(r.literal), Absolute(meant))
 	}
 	return "", Usagef("%s: %q holds data, but the value means %q; nothing was changed. Move the data there while "+
-		"nothing uses it, or give its full path in double quotes", r.from.Place, Absolute(r.literal), Absolute(meant))
+		"nothing uses it, or give its full path, in the configuration file as it is quoted here",
+		r.from.Place, Absolute(r.literal), Absolute(meant))
 }
 
 func sameFile(a, b string) bool {

@@ -35,6 +35,7 @@ import (
 //  3. The [Role] and the [ProgramMark]. A read-only copy takes changes only from its mirror, and a
 //     marked log is protected from programs of other kinds.
 //  4. The holds. A [Hold] stops a trim or a discard that would take its records, and any deletion.
+//     What 'btrlog log protect' sets is a hold that keeps no record.
 //
 // The table at Decide says which checks apply to which act. [Catalog.TrimAsDecided],
 // [Catalog.DeleteAsDecided] and [recordLoss] call it from within [swap]. If the record has changed

@@ -40,15 +40,16 @@ package write
 // While fewer than [protocol.WriterConfig.Flights] partly filled messages are uncommitted, a record
 // leaves at once (FL1). Otherwise it is held until the oldest of them commits, or until the held
 // records fill a message (FL2, FL3). The acks thus set the pace, and no timer waits for records
-// that may never come. Four refinements hold records back for longer:
+// that may never come. In four situations, fewer and larger messages are worth a longer wait:
 //
 //   - A [burst] is a caller that appends quickly and waits for nothing. It gets one flight and
 //     large messages (FL7), until somebody calls Sync or an append finds no room. Within a burst,
 //     [joining] lets appends that only add to the held records share one reading of the clock
 //     (FL9).
-//   - A turn on a crowded shard gathers its records for at most 2 ms, and costs few messages (FL8).
-//   - A [group] of eight or more callers that commits have woken shares its next send (FL10). They
-//     would otherwise use up the flights with one record each.
+//   - A crowded shard serves its clients in turns, by granting them credit. When its turn comes, a
+//     writer gathers records for at most 2 ms, so that the turn costs few messages (FL8).
+//   - In a group commit, one ack wakes many callers, and each appends again at once. They would use
+//     up the flights with one record each, so eight or more share their next send ([group], FL10).
 //   - [Writer.sendOrDefer] waits, for about a millisecond at most, while the log's shards owe
 //     replies to the client's other logs. The deferred logs then share a packet. A common buffer
 //     for each shard would do the same, but every append would lock one buffer per node.

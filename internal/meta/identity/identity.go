@@ -27,6 +27,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"strings"
 	"sync"
 	"time"
 
@@ -193,10 +194,11 @@ func (k *Keeper) restored(ctx context.Context) (meta.ClusterRecord, error) {
 
 // emptied returns the error for a store that lacks a record of the cluster.
 func (k *Keeper) emptied(what string) error {
-	return fmt.Errorf("%w: data directory %s belongs to cluster %016x, and the object store has no %s. If the bucket "+
-		"was emptied, restore all its objects from a backup or from their earlier versions: only the bucket has the "+
-		"metadata (logs/, ids/, ensembles/, nodes/) and the archived records (arch/). Nothing on this node is lost",
-		ErrStoreLost, k.Dir.Path, k.Dir.Cluster, what)
+	return fmt.Errorf("%w: data directory %s belongs to cluster %016x, and the object store has no %s. First check "+
+		"the store's URL, and the root, which is %q. If the bucket was emptied, restore all its objects from a backup "+
+		"or from their earlier versions: only the bucket has the metadata (logs/, ids/, ensembles/, nodes/) and the "+
+		"archived records (arch/). Nothing on this node is lost",
+		ErrStoreLost, k.Dir.Path, k.Dir.Cluster, what, strings.TrimSuffix(k.Catalog.Root(), "/"))
 }
 
 // Check compares the directory with the node's metadata record. Call it before the node opens its

@@ -133,6 +133,9 @@ func TestNobodyFoundsTwice(t *testing.T) {
 	p.use(memory.New(memory.Options{}))
 	p.refused("a look at an empty store", a.k.Verify(t.Context()), ErrStoreLost)
 	p.refused("a start on an empty store", p.start(b), ErrStoreLost)
+	if err := p.start(b); !strings.Contains(err.Error(), "First check the store's URL, and the root") {
+		t.Errorf("a mistyped store or root gets only this advice: %v", err)
+	}
 	if _, err := p.cat.LoadCluster(t.Context()); !errors.Is(err, meta.ErrNotFound) {
 		t.Errorf("the empty store has a cluster: %v", err)
 	}
