@@ -19,12 +19,15 @@ import (
 	"testing"
 )
 
+// notForImport matches the internal packages, the lab, and the adapters' groups of commands.
+var notForImport = regexp.MustCompile(`(^|/)internal(/|$)|^lab/|^integrations/\w+/\w+cmd$`)
+
 // publicPackages returns the types of the packages that other programs can import, from all
 // modules.
 var publicPackages = once(func(t *testing.T, tr *tree) (public []*types.Package) {
 	var dirs []string
 	for _, file := range tr.files(t, ".go") {
-		if dir := path.Dir(file); !slices.Contains(strings.Split(dir, "/"), "internal") && !slices.Contains(dirs, dir) {
+		if dir := path.Dir(file); !notForImport.MatchString(dir) && !slices.Contains(dirs, dir) {
 			dirs = append(dirs, dir)
 		}
 	}

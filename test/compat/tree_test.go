@@ -85,7 +85,8 @@ func (tr *tree) has(path string) bool {
 }
 
 // unpromised lists the directories that are tools of the project. Their code may change freely.
-var unpromised = []string{"bench", "demo", "torture", "powercut", "integrations/raft/bench", "test", "lab"}
+var unpromised = []string{"bench", "demo", "torture", "powercut", "integrations/raft/bench", "test",
+	"lab/bench", "lab/drills", "lab/lint", "lab/rig"}
 
 // files returns the paths of the promised files whose names end with suffix, relative to the tree.
 func (tr *tree) files(t *testing.T, suffix string) (paths []string) {

@@ -9,7 +9,6 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/btrlog/btrlog/internal/base/retry"
 	"github.com/btrlog/btrlog/internal/meta"
 	"github.com/btrlog/btrlog/objstore/faulty"
 	"github.com/btrlog/btrlog/objstore/memory"
@@ -21,7 +20,10 @@ func TestASurveyThatTimesOutKeepsTheStoresError(t *testing.T) {
 	for when, delay := range delays {
 		synctest.Test(t, func(t *testing.T) {
 			store := faulty.New(memory.New(memory.Options{}), faulty.Config{
-				Delay: func(ctx context.Context, _ faulty.Op, _ string) error { return retry.Sleep(ctx, delay) },
+				Delay: func(ctx context.Context, _ faulty.Op, _ string) error {
+					<-time.After(delay)
+					return ctx.Err()
+				},
 			})
 			store.Add(faulty.Rule{Fault: faulty.Unavailable})
 			catalog, err := meta.New(store, meta.Config{Now: time.Now, Random: rand.Uint64})
