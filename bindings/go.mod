@@ -11,11 +11,11 @@ replace (
 )
 
 require (
-	github.com/btrlog/btrlog v0.0.0-20270110074722-e4c919866b03
-	github.com/btrlog/btrlog/compress/zstd v0.0.0-20270110074722-e4c919866b03
-	github.com/btrlog/btrlog/objstore/azure v0.0.0-20270110074722-e4c919866b03
-	github.com/btrlog/btrlog/objstore/gcs v0.0.0-20270110074722-e4c919866b03
-	github.com/btrlog/btrlog/objstore/s3 v0.0.0-20270110074722-e4c919866b03
+	github.com/btrlog/btrlog v0.0.0-20270110102611-5e5865fb6f4d
+	github.com/btrlog/btrlog/compress/zstd v0.0.0-20270110102611-5e5865fb6f4d
+	github.com/btrlog/btrlog/objstore/azure v0.0.0-20270110102611-5e5865fb6f4d
+	github.com/btrlog/btrlog/objstore/gcs v0.0.0-20270110102611-5e5865fb6f4d
+	github.com/btrlog/btrlog/objstore/s3 v0.0.0-20270110102611-5e5865fb6f4d
 )
 
 require (

@@ -4,16 +4,16 @@ go 1.26.0
 
 // "go install" refuses replace directives here, so they are in go.work.
 require (
-	github.com/btrlog/btrlog v0.0.0-20270110074722-e4c919866b03
-	github.com/btrlog/btrlog/compress/zstd v0.0.0-20270110074722-e4c919866b03
-	github.com/btrlog/btrlog/integrations/csi v0.0.0-20270110074722-e4c919866b03
-	github.com/btrlog/btrlog/integrations/kafka v0.0.0-20270110074722-e4c919866b03
-	github.com/btrlog/btrlog/integrations/mount v0.0.0-20270110074722-e4c919866b03
-	github.com/btrlog/btrlog/integrations/postgres v0.0.0-20270110074722-e4c919866b03
-	github.com/btrlog/btrlog/integrations/streams v0.0.0-20270110074722-e4c919866b03
-	github.com/btrlog/btrlog/objstore/azure v0.0.0-20270110074722-e4c919866b03
-	github.com/btrlog/btrlog/objstore/gcs v0.0.0-20270110074722-e4c919866b03
-	github.com/btrlog/btrlog/objstore/s3 v0.0.0-20270110074722-e4c919866b03
+	github.com/btrlog/btrlog v0.0.0-20270110102611-5e5865fb6f4d
+	github.com/btrlog/btrlog/compress/zstd v0.0.0-20270110102611-5e5865fb6f4d
+	github.com/btrlog/btrlog/integrations/csi v0.0.0-20270110102611-5e5865fb6f4d
+	github.com/btrlog/btrlog/integrations/kafka v0.0.0-20270110102611-5e5865fb6f4d
+	github.com/btrlog/btrlog/integrations/mount v0.0.0-20270110102611-5e5865fb6f4d
+	github.com/btrlog/btrlog/integrations/postgres v0.0.0-20270110102611-5e5865fb6f4d
+	github.com/btrlog/btrlog/integrations/streams v0.0.0-20270110102611-5e5865fb6f4d
+	github.com/btrlog/btrlog/objstore/azure v0.0.0-20270110102611-5e5865fb6f4d
+	github.com/btrlog/btrlog/objstore/gcs v0.0.0-20270110102611-5e5865fb6f4d
+	github.com/btrlog/btrlog/objstore/s3 v0.0.0-20270110102611-5e5865fb6f4d
 	github.com/container-storage-interface/spec v1.14.0
 	github.com/coreos/go-systemd/v22 v22.7.0
 	github.com/spf13/cobra v1.10.2
@@ -59,7 +59,7 @@ require (
 	github.com/aws/aws-sdk-go-v2/service/ssooidc v1.44.5 // indirect
 	github.com/aws/aws-sdk-go-v2/service/sts v1.52.0 // indirect
 	github.com/aws/smithy-go v1.28.9 // indirect
-	github.com/btrlog/btrlog/internal/cli v0.0.0-20270110074722-e4c919866b03
+	github.com/btrlog/btrlog/internal/cli v0.0.0-20270110102611-5e5865fb6f4d
 	github.com/cespare/xxhash/v2 v2.3.0 // indirect
 	github.com/cncf/xds/go v0.0.0-20260202195803-dba9d589def2 // indirect
 	github.com/coreos/go-oidc/v3 v3.22.0 // indirect

@@ -6,7 +6,7 @@ replace github.com/btrlog/btrlog => ../..
 
 require (
 	github.com/CycloneDX/cyclonedx-go v0.11.0
-	github.com/btrlog/btrlog v0.0.0-20270110074722-e4c919866b03
+	github.com/btrlog/btrlog v0.0.0-20270110102611-5e5865fb6f4d
 	github.com/goreleaser/nfpm/v2 v2.46.3
 	github.com/opencontainers/go-digest v1.0.0
 	github.com/opencontainers/image-spec v1.1.1

@@ -9,9 +9,9 @@ replace github.com/btrlog/btrlog/internal/cli => ../../internal/cli
 replace github.com/btrlog/btrlog/integrations/mount => ../mount
 
 require (
-	github.com/btrlog/btrlog v0.0.0-20270110074722-e4c919866b03
-	github.com/btrlog/btrlog/integrations/mount v0.0.0-20270110074722-e4c919866b03
-	github.com/btrlog/btrlog/internal/cli v0.0.0-20270110074722-e4c919866b03
+	github.com/btrlog/btrlog v0.0.0-20270110102611-5e5865fb6f4d
+	github.com/btrlog/btrlog/integrations/mount v0.0.0-20270110102611-5e5865fb6f4d
+	github.com/btrlog/btrlog/internal/cli v0.0.0-20270110102611-5e5865fb6f4d
 	github.com/container-storage-interface/spec v1.14.0
 	github.com/kubernetes-csi/csi-test/v5 v5.6.0
 	github.com/moby/sys/mountinfo v0.7.3

@@ -7,8 +7,8 @@ replace github.com/btrlog/btrlog => ../..
 replace github.com/btrlog/btrlog/internal/cli => ../../internal/cli
 
 require (
-	github.com/btrlog/btrlog v0.0.0-20270110074722-e4c919866b03
-	github.com/btrlog/btrlog/internal/cli v0.0.0-20270110074722-e4c919866b03
+	github.com/btrlog/btrlog v0.0.0-20270110102611-5e5865fb6f4d
+	github.com/btrlog/btrlog/internal/cli v0.0.0-20270110102611-5e5865fb6f4d
 	github.com/klauspost/compress v1.20.4
 	github.com/parquet-go/parquet-go v0.32.1
 	github.com/spf13/cobra v1.10.2

@@ -5,7 +5,7 @@ go 1.25.0
 replace github.com/btrlog/btrlog => ../..
 
 require (
-	github.com/btrlog/btrlog v0.0.0-20270110074722-e4c919866b03
+	github.com/btrlog/btrlog v0.0.0-20270110102611-5e5865fb6f4d
 	github.com/coreos/go-oidc/v3 v3.22.0
 	github.com/hbollon/go-edlib v1.8.0
 	github.com/spf13/cobra v1.10.2

@@ -5,8 +5,8 @@ go 1.25.0
 replace github.com/btrlog/btrlog => ../..
 
 require (
-	github.com/btrlog/btrlog v0.0.0-20270110074722-e4c919866b03
-	github.com/btrlog/btrlog/integrations/raft v0.0.0-20270110074722-e4c919866b03
+	github.com/btrlog/btrlog v0.0.0-20270110102611-5e5865fb6f4d
+	github.com/btrlog/btrlog/integrations/raft v0.0.0-20270110102611-5e5865fb6f4d
 	github.com/cockroachdb/pebble/v2 v2.1.7
 	github.com/dgraph-io/badger/v4 v4.9.6
 	github.com/hashicorp/go-hclog v1.6.2
@@ -61,9 +61,9 @@ require (
 	github.com/aws/aws-sdk-go-v2 v1.48.0 // indirect
 	github.com/benbjohnson/immutable v0.4.0 // indirect
 	github.com/beorn7/perks v1.0.1 // indirect
-	github.com/btrlog/btrlog/integrations/pebble v0.0.0-20270110074722-e4c919866b03
-	github.com/btrlog/btrlog/lab/drills v0.0.0-20270110074722-e4c919866b03
-	github.com/btrlog/btrlog/objstore/s3 v0.0.0-20270110074722-e4c919866b03
+	github.com/btrlog/btrlog/integrations/pebble v0.0.0-20270110102611-5e5865fb6f4d
+	github.com/btrlog/btrlog/lab/drills v0.0.0-20270110102611-5e5865fb6f4d
+	github.com/btrlog/btrlog/objstore/s3 v0.0.0-20270110102611-5e5865fb6f4d
 	github.com/cespare/xxhash/v2 v2.3.0 // indirect
 	github.com/cockroachdb/crlib v0.0.0-20241112164430-1264a2edc35b // indirect
 	github.com/cockroachdb/errors v1.11.3 // indirect

@@ -6,7 +6,7 @@ replace github.com/btrlog/btrlog => ../..
 
 require (
 	github.com/anishathalye/porcupine v1.3.1
-	github.com/btrlog/btrlog v0.0.0-20270110074722-e4c919866b03
+	github.com/btrlog/btrlog v0.0.0-20270110102611-5e5865fb6f4d
 	golang.org/x/sys v0.47.0
 )
 

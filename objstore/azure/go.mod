@@ -8,7 +8,7 @@ require (
 	github.com/Azure/azure-sdk-for-go/sdk/azcore v1.23.3
 	github.com/Azure/azure-sdk-for-go/sdk/azidentity v1.15.0
 	github.com/Azure/azure-sdk-for-go/sdk/storage/azblob v1.8.0
-	github.com/btrlog/btrlog v0.0.0-20270110074722-e4c919866b03
+	github.com/btrlog/btrlog v0.0.0-20270110102611-5e5865fb6f4d
 )
 
 require (

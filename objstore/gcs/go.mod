@@ -6,7 +6,7 @@ replace github.com/btrlog/btrlog => ../..
 
 require (
 	cloud.google.com/go/storage v1.68.0
-	github.com/btrlog/btrlog v0.0.0-20270110074722-e4c919866b03
+	github.com/btrlog/btrlog v0.0.0-20270110102611-5e5865fb6f4d
 	github.com/googleapis/gax-go/v2 v2.23.0
 	golang.org/x/oauth2 v0.36.0
 	google.golang.org/api v0.287.1

@@ -9,8 +9,8 @@ replace (
 )
 
 require (
-	github.com/btrlog/btrlog v0.0.0-20270110074722-e4c919866b03
-	github.com/btrlog/btrlog/lab/bench v0.0.0-20270110074722-e4c919866b03
+	github.com/btrlog/btrlog v0.0.0-20270110102611-5e5865fb6f4d
+	github.com/btrlog/btrlog/lab/bench v0.0.0-20270110102611-5e5865fb6f4d
 	github.com/nats-io/nats-server/v2 v2.15.2
 	github.com/nats-io/nats.go v1.55.0
 	go.etcd.io/etcd/client/v3 v3.7.3
